@@ -88,13 +88,7 @@ fn report(config: &Config, runtime: &Runtime, json: bool) -> Result<u8, u8> {
     } else {
         report.to_string()
     };
-    // If standard output is closed, the exit code still has the result.
-    writeln!(io::stdout(), "{text}").ok();
-    Ok(if report.failed() {
-        exit::FAILED
-    } else {
-        exit::DONE
-    })
+    Ok(print(&text, report.failed()))
 }
 
 fn plan(args: &PlanArgs) -> Result<u8, u8> {
@@ -109,13 +103,7 @@ fn plan(args: &PlanArgs) -> Result<u8, u8> {
     } else {
         plan.to_string()
     };
-    // As with check.
-    writeln!(io::stdout(), "{text}").ok();
-    Ok(if plan.failed() {
-        exit::FAILED
-    } else {
-        exit::DONE
-    })
+    Ok(print(&text, plan.failed()))
 }
 
 fn verify(args: &VerifyArgs) -> Result<u8, u8> {
@@ -138,7 +126,7 @@ fn drill(args: &DrillArgs) -> Result<u8, u8> {
         match reason {
             DrillError::Prepare(_) => exit::FAILED,
             DrillError::Config(_) | DrillError::Address(_) => exit::BAD_CONFIG,
-            DrillError::Unknown(_) | DrillError::Several(_) => exit::USAGE,
+            DrillError::Mirror(_) => exit::USAGE,
         }
     })?;
     let text = if args.json {
@@ -146,13 +134,7 @@ fn drill(args: &DrillArgs) -> Result<u8, u8> {
     } else {
         report.to_string()
     };
-    // As with check.
-    writeln!(io::stdout(), "{text}").ok();
-    Ok(if report.failed() {
-        exit::FAILED
-    } else {
-        exit::DONE
-    })
+    Ok(print(&text, report.failed()))
 }
 
 /// `reverse` needs no cluster.
@@ -160,7 +142,7 @@ fn reverse(args: &ReverseArgs) -> Result<u8, u8> {
     let text = reversing::reverse(args).map_err(|reason| {
         let code = match &reason {
             ReverseError::Config(_) => exit::BAD_CONFIG,
-            ReverseError::Unknown(_) | ReverseError::Several(_) => exit::USAGE,
+            ReverseError::Mirror(_) => exit::USAGE,
         };
         failed(reason);
         code
@@ -225,6 +207,12 @@ fn runtime() -> Result<Runtime, u8> {
         .enable_all()
         .build();
     runtime.map_err(|error| failed(format_args!("cannot start the runtime: {error}")))
+}
+
+/// Prints a result. If standard output is closed, the exit code still has it.
+fn print(text: &str, failed: bool) -> u8 {
+    writeln!(io::stdout(), "{text}").ok();
+    if failed { exit::FAILED } else { exit::DONE }
 }
 
 /// Prints the reason. If standard error is closed, the exit code still has the result.

@@ -34,6 +34,28 @@ pub(super) fn selected<'c>(
     }
 }
 
+/// Why a command for one mirror does not know which.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum NotOneMirror {
+    /// The configuration does not have the mirror.
+    #[error(transparent)]
+    Unknown(#[from] UnknownMirror),
+    /// There are several mirrors.
+    #[error("the configuration has several mirrors; add --mirror with one of these names: {}", .0.join(", "))]
+    Several(Vec<String>),
+}
+
+/// The mirror of this name, or the only one.
+pub(super) fn only<'c>(config: &'c Config, name: Option<&str>) -> Result<&'c Mirror, NotOneMirror> {
+    match selected(config, name)?.as_slice() {
+        [mirror] => Ok(mirror),
+        mirrors => {
+            let names = mirrors.iter().map(|mirror| mirror.name.clone());
+            Err(NotOneMirror::Several(names.collect()))
+        }
+    }
+}
+
 /// A cluster for a command.
 pub(super) fn cluster(
     side: Side,

@@ -4,7 +4,7 @@ use clap::Args;
 use toml::{Table, Value};
 
 use super::ConfigArgs;
-use super::mirrors::{UnknownMirror, selected};
+use super::mirrors::{NotOneMirror, only};
 use super::tables::{Marks, written};
 use crate::config::{Config, ConfigErrors};
 
@@ -25,12 +25,9 @@ pub enum ReverseError {
     /// The configuration has faults.
     #[error(transparent)]
     Config(#[from] ConfigErrors),
-    /// The configuration does not have the mirror.
+    /// Not one mirror.
     #[error(transparent)]
-    Unknown(#[from] UnknownMirror),
-    /// There are several mirrors.
-    #[error("the configuration has several mirrors; add --mirror with one of these names: {}", .0.join(", "))]
-    Several(Vec<String>),
+    Mirror(#[from] NotOneMirror),
 }
 
 /// Keys of one host or one direction, with the line that replaces them.
@@ -80,11 +77,7 @@ const NOTES: [(&str, &str); 4] = [
 /// See [`ReverseError`].
 pub fn reverse(args: &ReverseArgs) -> Result<String, ReverseError> {
     let (config, tables) = Config::load_tables(&args.config.config)?;
-    let mirrors = selected(&config, args.mirror.as_deref())?;
-    let [mirror] = mirrors.as_slice() else {
-        let names = mirrors.iter().map(|mirror| mirror.name.clone());
-        return Err(ReverseError::Several(names.collect()));
-    };
+    let mirror = only(&config, args.mirror.as_deref())?;
     Ok(reversed(&tables, &mirror.name))
 }
 

@@ -7,6 +7,8 @@ pub mod align;
 pub mod append;
 pub mod assign;
 pub mod desired;
+#[cfg(test)]
+mod dice;
 pub mod drill;
 pub mod error_chain;
 pub mod forecast;

@@ -132,6 +132,25 @@ pub async fn read_offsets(
     Ok(all)
 }
 
+/// Asks a broker for the committed offsets of groups that it coordinates. Leaves out share groups if the broker does not know them.
+///
+/// # Errors
+/// If the broker cannot be reached or does not answer.
+pub async fn read_offsets_at(
+    cluster: &Cluster,
+    coordinator: BrokerId,
+    groups: &[Arc<str>],
+    is_share: impl Fn(&Arc<str>) -> bool,
+    timeout: Duration,
+) -> Result<Vec<(Arc<str>, GroupOffsets)>, GroupCallError> {
+    let connection = cluster.broker(coordinator, Lane::Groups).await?;
+    let (mut shares, consumers): (Vec<_>, Vec<_>) = groups.iter().cloned().partition(is_share);
+    if !knows_share_groups(&connection) {
+        shares.clear();
+    }
+    Ok(read_offsets(&connection, &consumers, &shares, timeout).await?)
+}
+
 /// The start and the high watermark of each log.
 pub type Logs = BTreeMap<TopicPartition, RangeInclusive<i64>>;
 

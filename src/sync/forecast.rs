@@ -20,10 +20,10 @@ use crate::domain::state::PartitionState;
 use crate::domain::types::{BrokerId, LeaderEpoch, TopicId, TopicPartition};
 use crate::kafka::cluster::{Cluster, Lane, Topics};
 use crate::kafka::group_offsets::{
-    BrokerGroups, GroupCallError, GroupOffsets, Logs, coordinators, logs, read_groups, read_offsets,
+    BrokerGroups, GroupCallError, GroupOffsets, Logs, coordinators, logs, read_groups,
+    read_offsets_at,
 };
 use crate::kafka::offsets::{OffsetKind, describe_producers, list_offsets};
-use crate::kafka::share_offsets::knows_share_groups;
 use crate::kafka::visible::{ReadError, ReadOptions, VisibleReader};
 
 /// The time limit of each answer. The caller waits for the forecast.
@@ -313,15 +313,10 @@ async fn offsets_at(
         let broker = place.map_err(|code| format!("coordinator of group {group}: {code}"))?;
         by_broker.entry(broker).or_default().push(group);
     }
-    let asked = by_broker.iter().map(async |(broker, groups)| {
-        let connection = destination.broker(*broker, Lane::Groups).await?;
-        let is_share = |group: &Arc<str>| shares.contains(group);
-        let (mut shares, consumers): (Vec<_>, Vec<_>) = groups.iter().cloned().partition(is_share);
-        if !knows_share_groups(&connection) {
-            shares.clear();
-        }
-        Ok::<_, GroupCallError>(read_offsets(&connection, &consumers, &shares, PATIENCE).await?)
-    });
+    let is_share = |group: &Arc<str>| shares.contains(group);
+    let asked = by_broker
+        .iter()
+        .map(|(broker, groups)| read_offsets_at(destination, *broker, groups, is_share, PATIENCE));
     let mut found = BTreeMap::new();
     for (broker, answer) in by_broker.keys().zip(join_all(asked).await) {
         let answer = answer

@@ -26,11 +26,11 @@ use crate::domain::status::JobName;
 use crate::domain::types::{BrokerId, TopicPartition};
 use crate::kafka::cluster::{Lane, Side};
 use crate::kafka::group_offsets::{
-    BrokerGroups, GroupCallError, GroupOffsets, Logs, commit_offsets, coordinators, logs,
-    read_groups, read_offsets,
+    BrokerGroups, GroupCallError, Logs, commit_offsets, coordinators, logs, read_groups,
+    read_offsets_at,
 };
 use crate::kafka::read_error::may_pass;
-use crate::kafka::share_offsets::{alter_share_offsets, knows_share_groups};
+use crate::kafka::share_offsets::alter_share_offsets;
 use crate::sync::committed::{Copies, Here, Offsets, OurOffsets};
 use crate::sync::context::MirrorContext;
 use crate::sync::jobs::RoundError;
@@ -394,9 +394,10 @@ impl Job {
                 }
             }
         }
-        let reads = by_broker
-            .iter()
-            .map(|(broker, groups)| self.read_here(*broker, groups));
+        let is_share = |group: &Arc<str>| self.shares.contains(group);
+        let reads = by_broker.iter().map(|(broker, groups)| {
+            read_offsets_at(&self.context.destination, *broker, groups, is_share, limit)
+        });
         for (broker, answer) in by_broker.keys().zip(join_all(reads).await) {
             let answer = match answer {
                 Ok(answer) => answer,
@@ -501,26 +502,6 @@ impl Job {
             return Ok(alter_share_offsets(&connection, group, wanted, limit).await?);
         }
         Ok(commit_offsets(&connection, group, wanted, limit).await?)
-    }
-
-    /// The offsets that groups have committed at a destination broker. Leaves out share groups if the broker does not know them.
-    async fn read_here(
-        &self,
-        broker: BrokerId,
-        groups: &[Arc<str>],
-    ) -> Result<Vec<(Arc<str>, GroupOffsets)>, GroupCallError> {
-        let connection = self
-            .context
-            .destination
-            .broker(broker, Lane::Groups)
-            .await?;
-        let is_share = |group: &Arc<str>| self.shares.contains(group);
-        let (mut shares, consumers): (Vec<_>, Vec<_>) = groups.iter().cloned().partition(is_share);
-        if !knows_share_groups(&connection) {
-            shares.clear();
-        }
-        let limit = self.context.request_timeout;
-        Ok(read_offsets(&connection, &consumers, &shares, limit).await?)
     }
 
     fn committed(

@@ -16,7 +16,7 @@ use super::replicas::{Election, Replicas};
 use super::trouble::Trouble;
 use crate::domain::takeover::{Aim, CutLog, Shown, Step, next};
 use crate::domain::types::{BrokerId, LeaderEpoch, TopicId, TopicPartition};
-use crate::kafka::cluster::{Cluster, Metadata, Topics};
+use crate::kafka::cluster::{Cluster, Metadata, PartitionMetadata, Topics};
 use crate::wire::api::fetch::ReplicaState;
 use crate::wire::error_code::ErrorCode;
 
@@ -80,6 +80,13 @@ impl Part {
 
     const fn key(&self) -> Key {
         (self.topic_id, self.partition.partition)
+    }
+
+    /// The partition as the cluster shows it; `None` if its topic is gone.
+    fn shown<'m>(&self, metadata: &'m Metadata) -> Option<&'m PartitionMetadata> {
+        let topic = metadata.topics.get(&self.partition.topic);
+        let topic = topic.filter(|topic| topic.topic_id == self.topic_id)?;
+        topic.partitions.get(&self.partition.partition)
     }
 
     /// True if the step is due: it is new, or had no effect for a while.
@@ -197,11 +204,8 @@ impl Group<'_> {
     fn steps(&self, metadata: &Metadata, aim: Aim) -> Vec<Step> {
         let is_fenced = self.lead.is_none_or(|(broker, _)| broker.is_fenced());
         let step = |part: &Part| {
-            let topic = metadata.topics.get(&part.partition.topic);
-            let shown = topic.filter(|topic| topic.topic_id == part.topic_id);
-            let shown = shown.and_then(|topic| topic.partitions.get(&part.partition.partition));
             // A deleted topic needs nothing more.
-            shown.map_or(Step::Done, |shown| {
+            part.shown(metadata).map_or(Step::Done, |shown| {
                 let shown = Shown {
                     replicas: &shown.replicas,
                     isr: &shown.isr,
@@ -218,9 +222,7 @@ impl Group<'_> {
             return false;
         };
         self.parts.iter().all(|part| {
-            let topic = metadata.topics.get(&part.partition.topic);
-            let shown = topic.and_then(|topic| topic.partitions.get(&part.partition.partition));
-            shown.is_some_and(|shown| {
+            part.shown(metadata).is_some_and(|shown| {
                 let mut real = shown.replicas.clone();
                 real.retain(|id| *id != self.us);
                 !real.is_empty() && logs.is_cut_at(part.key(), &real)
@@ -249,10 +251,7 @@ impl Group<'_> {
                 Step::Fence => fence = true,
                 Step::Unfence => unfence = true,
                 Step::Follow => {
-                    let topic = metadata.topics.get(&part.partition.topic);
-                    let shown =
-                        topic.and_then(|topic| topic.partitions.get(&part.partition.partition));
-                    if let (Some(planned), Some(shown)) = (&part.cut, shown)
+                    if let (Some(planned), Some(shown)) = (&part.cut, part.shown(metadata))
                         && let Some(leader) = shown.leader
                     {
                         follows.entry(leader).or_default().push(Followed {

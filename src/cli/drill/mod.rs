@@ -20,7 +20,7 @@ use toml::{Table, Value};
 use self::canary::{Canary, Fault};
 pub use self::report::{DrillReport, Loss};
 use super::ConfigArgs;
-use super::mirrors::{UnknownMirror, cluster, selected};
+use super::mirrors::{NotOneMirror, cluster, only};
 use super::tables::{Marks, written};
 use crate::config::{Config, ConfigErrors};
 use crate::domain::address::Address;
@@ -56,12 +56,9 @@ pub enum DrillError {
     /// The configuration has faults.
     #[error(transparent)]
     Config(#[from] ConfigErrors),
-    /// The configuration does not have the mirror.
+    /// Not one mirror.
     #[error(transparent)]
-    Unknown(#[from] UnknownMirror),
-    /// There are several mirrors.
-    #[error("the configuration has several mirrors; add --mirror with one of these names: {}", .0.join(", "))]
-    Several(Vec<String>),
+    Mirror(#[from] NotOneMirror),
     /// An address of a cluster is wrong.
     #[error("{0}")]
     Address(String),
@@ -96,11 +93,7 @@ where
     R: Future<Output = Result<(), String>>,
 {
     let (config, tables) = Config::load_tables(&args.config.config)?;
-    let mirrors = selected(&config, args.mirror.as_deref())?;
-    let [mirror] = mirrors.as_slice() else {
-        let names = mirrors.iter().map(|mirror| mirror.name.clone());
-        return Err(DrillError::Several(names.collect()));
-    };
+    let mirror = only(&config, args.mirror.as_deref())?;
     let name = canary_topic(&mirror.name);
     let listener = free_address()?;
     let file = ConfigFile::write(&configured(&tables, &mirror.name, &name, &listener))?;
@@ -131,15 +124,9 @@ where
             _ = fail_over(&canary, &listener, &mut report) => {}
         }
     }
-    let work = async {
-        canary
-            .remove()
-            .await
-            .map(|count| (count, format!("{count} topics")))
-    };
-    step(&mut report, "delete the topics of the drill", work)
-        .await
-        .ok();
+    // The report has the outcome.
+    let name = "delete the topics of the drill";
+    step(&mut report, name, remove(&canary)).await.ok();
     canary.source.close().await;
     canary.destination.close().await;
     Ok(report)
@@ -162,15 +149,15 @@ async fn step<T>(
     value
 }
 
+async fn remove(canary: &Canary) -> Result<((), String), Fault> {
+    let count = canary.remove().await?;
+    Ok(((), format!("{count} topics")))
+}
+
 /// Deletes what an interrupted drill has left, and makes the canary topic.
 async fn prepare(canary: &Canary, report: &mut DrillReport) -> Result<(), Fault> {
-    let work = async {
-        canary
-            .remove()
-            .await
-            .map(|count| (count, format!("{count} topics")))
-    };
-    step(report, "delete topics of an interrupted drill", work).await?;
+    let name = "delete topics of an interrupted drill";
+    step(report, name, remove(canary)).await?;
     let work = async {
         canary.create().await?;
         let end = canary
@@ -348,7 +335,7 @@ fn configured(tables: &Table, mirror: &str, name: &str, listener: &Address) -> S
         let pairs = pairs.map(|(key, value)| ((*key).to_owned(), value.clone()));
         Value::Table(pairs.collect())
     };
-    let only = |text: &str| Value::Array(vec![Value::from(regex::escape(text))]);
+    let exactly = |text: &str| Value::Array(vec![Value::from(regex::escape(text))]);
     let mirrors = tables.get("mirror").and_then(Value::as_array);
     let mirrors = mirrors.into_iter().flatten().filter_map(Value::as_table);
     let named = |one: &&Table| one.get("name").and_then(Value::as_str) == Some(mirror);
@@ -382,12 +369,12 @@ fn configured(tables: &Table, mirror: &str, name: &str, listener: &Address) -> S
     ] {
         all.insert(table.to_owned(), value);
     }
-    let groups = [("include", only(name)), ("interval", "200ms".into())];
+    let groups = [("include", exactly(name)), ("interval", "200ms".into())];
     let mut mirror = Table::new();
     for (key, value) in [
         ("name", Some(Value::from(name))),
         ("source", source.cloned()),
-        ("topics", Some(set(&[("include", only(name))]))),
+        ("topics", Some(set(&[("include", exactly(name))]))),
         ("groups", Some(set(&groups))),
     ] {
         mirror.extend(value.map(|value| (key.to_owned(), value)));

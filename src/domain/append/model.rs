@@ -12,6 +12,7 @@ use std::collections::{HashMap, VecDeque};
 use std::time::Duration;
 
 use super::*;
+use crate::domain::dice::Dice;
 
 const OURS: ProducerId = ProducerId(1 << 62);
 const FOREIGN: ProducerId = ProducerId(-1);
@@ -19,26 +20,6 @@ const NOW: i64 = 1_700_000_000_000;
 const DAY_MS: i64 = 86_400_000;
 /// Ten kinds of weather make 100,000 schedules.
 const SCHEDULES_EACH: u64 = 10_000;
-
-/// xorshift64*: small, seeded, and the same everywhere.
-struct Dice(u64);
-
-impl Dice {
-    fn roll(&mut self, sides: u64) -> u64 {
-        self.0 ^= self.0 >> 12;
-        self.0 ^= self.0 << 25;
-        self.0 ^= self.0 >> 27;
-        (self.0.wrapping_mul(0x2545_F491_4F6C_DD1D) >> 33) % sides
-    }
-
-    fn chance(&mut self, percent: u64) -> bool {
-        self.roll(100) < percent
-    }
-
-    fn index(&mut self, len: usize) -> usize {
-        self.roll(len as u64) as usize
-    }
-}
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Content {

@@ -10,6 +10,7 @@
 use std::collections::VecDeque;
 
 use super::*;
+use crate::domain::dice::Dice;
 use crate::domain::types::{BrokerId, LeaderEpoch};
 
 const US: BrokerId = BrokerId(9);
@@ -22,22 +23,6 @@ const CALM: u32 = 600;
 const SESSION: u32 = 40;
 /// The records of each log carry the epochs in which they were written.
 const LOG: [i32; 10] = [0, 0, 0, 1, 1, 1, 1, 4, 4, 4];
-
-/// xorshift64*: small, seeded, and the same everywhere.
-struct Dice(u64);
-
-impl Dice {
-    fn roll(&mut self, sides: u64) -> u64 {
-        self.0 ^= self.0 >> 12;
-        self.0 ^= self.0 << 25;
-        self.0 ^= self.0 >> 27;
-        (self.0.wrapping_mul(0x2545_F491_4F6C_DD1D) >> 33) % sides
-    }
-
-    fn chance(&mut self, percent: u64) -> bool {
-        self.roll(100) < percent
-    }
-}
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct View {

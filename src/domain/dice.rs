@@ -1,0 +1,23 @@
+//! Random numbers for the models of decisions. Must not be used outside of tests.
+
+#![expect(clippy::as_conversions, reason = "test code over small numbers")]
+
+/// xorshift64*: small, seeded, and the same everywhere.
+pub(super) struct Dice(pub(super) u64);
+
+impl Dice {
+    pub(super) fn roll(&mut self, sides: u64) -> u64 {
+        self.0 ^= self.0 >> 12;
+        self.0 ^= self.0 << 25;
+        self.0 ^= self.0 >> 27;
+        (self.0.wrapping_mul(0x2545_F491_4F6C_DD1D) >> 33) % sides
+    }
+
+    pub(super) fn chance(&mut self, percent: u64) -> bool {
+        self.roll(100) < percent
+    }
+
+    pub(super) fn index(&mut self, len: usize) -> usize {
+        self.roll(len as u64) as usize
+    }
+}
