@@ -3,14 +3,19 @@
 
 use std::time::Duration;
 
+use kafka_protocol::messages::create_topics_response::CreatableTopicResult;
+use kafka_protocol::messages::{CreateTopicsRequest, CreateTopicsResponse};
 use serde_json::Value;
+use truemirror::wire::api::admin::text;
+use truemirror::wire::api::list_offsets::ListOffsetsRequest;
 
 use crate::support::daemon::{Daemon, config};
+use crate::support::fake_broker::{FakeBroker, answer_metadata, metadata};
 use crate::support::kafka::{KafkaCluster, shared_pair, unique};
 use crate::support::operate::offline;
-use crate::support::poll_until;
 use crate::support::producer::records;
 use crate::support::steps::{arrives, produce};
+use crate::support::{HANG, poll_until};
 
 const SOON: Duration = Duration::from_secs(60);
 
@@ -43,10 +48,14 @@ async fn a_drill_measures_a_failover_and_cleans_up_also_after_an_interrupted_one
     let mut interrupted = std::process::Command::new(env!("CARGO_BIN_EXE_truemirror"))
         .args(["drill", "--config"])
         .arg(&file)
-        .stdout(std::process::Stdio::null())
+        .stdout(std::process::Stdio::piped())
         .spawn()
         .unwrap();
     poll_until("the canary topic is mirrored", SOON, async || {
+        if let Some(status) = interrupted.try_wait().unwrap() {
+            let printed = std::io::read_to_string(interrupted.stdout.take().unwrap()).unwrap();
+            panic!("the drill ended before it was interrupted, {status}:\n{printed}");
+        }
         let found = left(destination, &canary).await;
         (found.len() == 2)
             .then_some(())
@@ -72,4 +81,52 @@ async fn a_drill_measures_a_failover_and_cleans_up_also_after_an_interrupted_one
     }
     assert!(daemon.warnings().is_empty(), "{:#?}", daemon.warnings());
     arrives(source, destination, &[&topic]).await;
+}
+
+/// A real broker shows a new topic late only when it is busy.
+#[tokio::test]
+async fn a_drill_waits_until_the_source_shows_the_new_topic() {
+    const CANARY: &str = "truemirror-drill-test";
+    let (tell, mut asked_leader) = tokio::sync::watch::channel(());
+    let leader = FakeBroker::start(Box::new(move |asked| {
+        if asked.is::<ListOffsetsRequest>() {
+            tell.send_replace(());
+        }
+        answer_metadata(asked, &metadata("c", &[], "other", &[]))
+    }))
+    .await;
+    let (brokers, mut since_creation) = ([(1, leader.address)], None);
+    let broker = FakeBroker::start(Box::new(move |asked| {
+        if asked.is::<CreateTopicsRequest>() {
+            since_creation = Some(0);
+            let created = CreatableTopicResult::default().with_name(text(CANARY));
+            let answer = CreateTopicsResponse::default().with_topics(vec![created]);
+            return Some(asked.answer::<CreateTopicsRequest>(&answer));
+        }
+        since_creation = since_creation.map(|requests| requests + 1);
+        let topic = if since_creation > Some(10) {
+            CANARY
+        } else {
+            "other"
+        };
+        answer_metadata(asked, &metadata("c", &brokers, topic, &[1]))
+    }))
+    .await;
+    let (address, file) = (
+        broker.address.to_string(),
+        tempfile::NamedTempFile::new().unwrap(),
+    );
+    std::fs::write(&file, config(&address, &address, &["t"], "")).unwrap();
+    let mut drill = tokio::process::Command::new(env!("CARGO_BIN_EXE_truemirror"));
+    // A killed drill leaves its configuration behind.
+    let scratch = tempfile::tempdir().unwrap();
+    drill
+        .args(["drill", "--config"])
+        .arg(file.path())
+        .env("TMPDIR", scratch.path())
+        .kill_on_drop(true);
+    tokio::select! {
+        ended = drill.output() => panic!("the drill did not begin to write: {ended:?}"),
+        asked = tokio::time::timeout(HANG, asked_leader.changed()) => asked.unwrap().unwrap(),
+    }
 }

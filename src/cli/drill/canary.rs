@@ -90,7 +90,11 @@ impl Canary {
             let connection = cluster.controller().await?;
             match delete_topic(&connection, topic, topic_id, self.request_timeout).await {
                 Ok(()) => was_there = true,
-                Err(error) if error.code() == Some(ErrorCode::UNKNOWN_TOPIC_ID) => {}
+                Err(error)
+                    if matches!(
+                        error.code(),
+                        Some(ErrorCode::UNKNOWN_TOPIC_ID | ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)
+                    ) => {}
                 Err(error) => return Err(refused(cluster, &error, "Delete")),
             }
             sleep(LOOK).await;
@@ -114,10 +118,18 @@ impl Canary {
         Ok(())
     }
 
+    async fn id(&self, cluster: &Cluster) -> Result<TopicId, Fault> {
+        retried(|| async {
+            let (side, topic) = (cluster.side(), &self.name);
+            let id = topic_id(cluster, topic).await?;
+            id.ok_or_else(|| Fault(format!("the {side} does not show topic {topic}")))
+        })
+        .await
+    }
+
     /// A producer for the topic of one cluster.
     pub(super) async fn writer(&self, cluster: &Cluster) -> Result<Writer, Fault> {
-        let id = topic_id(cluster, &self.name).await?;
-        let id = id.ok_or_else(|| Fault(format!("the {} lost the topic", cluster.side())))?;
+        let id = self.id(cluster).await?;
         let partition = self.partition();
         let owner = format!("{OWNER} {}", cluster.side());
         let config = AppendConfig::new(producer_id(&owner, &partition, 0));
@@ -130,18 +142,16 @@ impl Canary {
 
     /// The high watermark of the topic.
     pub(super) async fn end(&self, cluster: &Cluster) -> Result<i64, Fault> {
-        if cluster.leader(&self.partition()).is_none() {
-            let topics = Topics::Named(vec![Arc::clone(&self.name)]);
-            cluster.refresh(topics).await?;
-        }
-        let (found, _) = logs(cluster, [self.partition()], self.request_timeout).await;
-        let end = found.get(&self.partition()).map(|log| *log.end());
-        end.ok_or_else(|| {
-            Fault(format!(
-                "the {} does not say where the log ends",
-                cluster.side()
-            ))
+        retried(|| async {
+            let (found, _) = logs(cluster, [self.partition()], self.request_timeout).await;
+            let end = found.get(&self.partition()).map(|log| *log.end());
+            end.ok_or_else(|| {
+                cluster.request_refresh();
+                let (side, topic) = (cluster.side(), &self.name);
+                Fault(format!("the {side} does not say where topic {topic} ends"))
+            })
         })
+        .await
     }
 
     /// Commits an offset of the group.
@@ -151,35 +161,30 @@ impl Canary {
             metadata: "".into(),
         };
         let offsets = BTreeMap::from([(self.partition(), committed)]);
-        let deadline = Instant::now() + PATIENCE;
-        loop {
-            let fault = match self.coordinator(cluster).await {
-                Ok(connection) => {
-                    let limit = self.request_timeout;
-                    let answer = commit_offsets(&connection, &self.name, &offsets, limit).await?;
-                    match answer.into_iter().find(|(_, code)| !code.is_none()) {
-                        None => return Ok(()),
-                        Some((_, code)) => Fault(format!("commit of group {}: {code}", self.name)),
-                    }
-                }
-                Err(fault) => fault,
-            };
-            // The first group of a cluster waits for the topic of the offsets.
-            if Instant::now() >= deadline {
-                return Err(fault);
+        retried(|| async {
+            let connection = self.coordinator(cluster).await?;
+            let limit = self.request_timeout;
+            let answer = commit_offsets(&connection, &self.name, &offsets, limit).await?;
+            match answer.into_iter().find(|(_, code)| !code.is_none()) {
+                None => Ok(()),
+                Some((_, code)) => Err(Fault(format!("commit of group {}: {code}", self.name))),
             }
-            sleep(LOOK).await;
-        }
+        })
+        .await
     }
 
     /// The offset that the group has committed.
-    pub(super) async fn committed(&self, cluster: &Cluster) -> Result<Option<i64>, Fault> {
-        let connection = self.coordinator(cluster).await?;
-        let groups = [Arc::clone(&self.name)];
-        let answer = fetch_offsets(&connection, &groups, self.request_timeout).await?;
-        let offsets = answer.into_iter().find_map(|(_, offsets)| offsets.ok());
-        let found = offsets.and_then(|offsets| Some(offsets.get(&self.partition())?.offset));
-        Ok(found)
+    pub(super) async fn committed(&self, cluster: &Cluster) -> Result<i64, Fault> {
+        retried(|| async {
+            let connection = self.coordinator(cluster).await?;
+            let groups = [Arc::clone(&self.name)];
+            let answer = fetch_offsets(&connection, &groups, self.request_timeout).await?;
+            let offsets = answer.into_iter().find_map(|(_, offsets)| offsets.ok());
+            let found = offsets.and_then(|offsets| Some(offsets.get(&self.partition())?.offset));
+            let (side, group) = (cluster.side(), &self.name);
+            found.ok_or_else(|| Fault(format!("group {group} has no offset at the {side}")))
+        })
+        .await
     }
 
     async fn coordinator(
@@ -202,7 +207,7 @@ impl Canary {
         from: i64,
         end: i64,
     ) -> Result<Vec<Record>, Fault> {
-        let id = topic_id(cluster, &self.name).await?.unwrap_or_default();
+        let id = self.id(cluster).await?;
         let options = ReadOptions::new(Lane::Compare, true);
         let range = from..end;
         let mut reader = VisibleReader::new(cluster.clone(), self.partition(), id, range, options);
@@ -254,6 +259,17 @@ impl Writer {
                 Appended::Failed(failure) => return Err(failure.into()),
                 Appended::Impossible(error) => return Err(error.into()),
             }
+        }
+    }
+}
+
+/// Retries a question. Brokers learn of a new topic, leader or coordinator after the controller has answered.
+async fn retried<T, F: Future<Output = Result<T, Fault>>>(ask: impl Fn() -> F) -> Result<T, Fault> {
+    let deadline = Instant::now() + PATIENCE;
+    loop {
+        match ask().await {
+            Err(_) if Instant::now() < deadline => sleep(LOOK).await,
+            answer => return answer,
         }
     }
 }

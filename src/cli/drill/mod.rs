@@ -202,7 +202,7 @@ async fn fail_over(
     };
     let connection = step(report, "mirror the topic to the destination", work).await?;
     let work = async {
-        while canary.committed(&canary.destination).await? != Some(GROUP_OFFSET) {
+        while canary.committed(&canary.destination).await? != GROUP_OFFSET {
             sleep(LOOK).await;
         }
         Ok(((), String::new()))
@@ -242,7 +242,6 @@ async fn fail_over(
 
     let work = async {
         let from = canary.committed(&canary.destination).await?;
-        let from = from.ok_or_else(|| Fault("the group has no offset there".to_owned()))?;
         let records = canary.read(&canary.destination, from, written).await?;
         let fits =
             |record: &Record| record.value.as_deref() == Some(record.offset.to_string().as_bytes());
