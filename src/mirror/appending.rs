@@ -177,7 +177,7 @@ impl Mirror {
                     self.save(key, to(PartitionState::Mirroring));
                     return;
                 }
-                partition.life = Life::Copying;
+                partition.life = partition.life.copying();
                 info!(mirror = %self.name, topic = %name.topic, partition = name.partition, offset = cursor, "mirroring");
             }
             self.want_fetch(key);

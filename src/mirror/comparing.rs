@@ -8,17 +8,8 @@ use super::fetching::FetcherKey;
 use super::partition::PartitionKey;
 use super::{COMPARED_AT_ONCE, Event, Mirror, alignment};
 use crate::domain::append::{Comparison, producer_id};
-use crate::domain::partition::Life;
+use crate::domain::partition::{Incomparable, Life};
 use crate::domain::types::LeaderEpoch;
-
-/// Why the logs of a partition cannot be compared now.
-#[derive(Clone, Debug, Default)]
-pub(super) struct Incomparable {
-    /// The reason, in words.
-    pub(super) reason: String,
-    /// Since when they differ in a way that may pass.
-    differs_since: Option<Instant>,
-}
 
 impl Mirror {
     pub(super) fn send_reads(&mut self) {
@@ -90,78 +81,57 @@ impl Mirror {
                 self.to_compare.remove(&pair);
             }
         }
-        let alignment = self.with_patience(key, generation, alignment);
-        let comparison = match alignment {
-            alignment::Alignment::Equal(agreed) => {
-                if let Some(partition) = self
-                    .partitions
-                    .get_mut(&key)
-                    .filter(|p| p.generation == generation)
-                {
-                    // The source's leader does not know the epoch, but both logs have the same records. Without an epoch, the next fetch
-                    // does not fail on it.
-                    partition.queue.cursor_epoch = match partition.queue.reading.has_unknown_epoch()
-                    {
-                        true => LeaderEpoch::NONE,
-                        false => agreed.source_epoch,
-                    };
-                    partition.logs.compared(
-                        agreed.source_log_start_offset,
-                        agreed.destination_log_start_offset,
-                    );
-                    if let Life::Aligning { unread, .. } = &mut partition.life {
-                        *unread = agreed.unread;
-                    }
-                    partition.queue.left_out = agreed.left_out;
-                    partition.incomparable = None;
-                }
-                Comparison::Equal
-            }
-            alignment::Alignment::Stop(failure) => Comparison::Differs {
-                reason: failure.to_string(),
-                offset: failure.diverged_at(),
-            },
-            alignment::Alignment::Unavailable(words) => {
-                if let Some(partition) = self
-                    .partitions
-                    .get_mut(&key)
-                    .filter(|p| p.generation == generation)
-                {
-                    let incomparable = partition.incomparable.get_or_insert_default();
-                    incomparable.reason = format!("cannot compare both logs yet: {words}");
-                    let name = &partition.name;
-                    debug!(mirror = %self.name, topic = %name.topic, partition = name.partition, %words, "cannot compare yet");
-                }
-                self.parts.source.request_refresh();
-                self.parts.destination.request_refresh();
-                Comparison::Unavailable
-            }
-        };
-        self.tell(key, generation, |machine| machine.compared(comparison));
-    }
-
-    /// A difference that may pass by itself does not count yet: both logs are compared again later.
-    fn with_patience(
-        &mut self,
-        key: PartitionKey,
-        generation: u64,
-        alignment: alignment::Alignment,
-    ) -> alignment::Alignment {
-        let alignment::Alignment::Stop(failure) = &alignment else {
-            return alignment;
-        };
         let partition = self.partitions.get_mut(&key);
         let Some(partition) = partition.filter(|p| p.generation == generation) else {
-            return alignment;
+            return;
         };
-        let mirrored_before = !partition.is_new();
-        let incomparable = partition.incomparable.get_or_insert_default();
-        let since = *incomparable.differs_since.get_or_insert_with(Instant::now);
-        if !failure.may_pass(mirrored_before, since.elapsed()) {
-            return alignment;
-        }
-        alignment::Alignment::Unavailable(format!(
-            "{failure}, or the new leader at the source does not know yet that the source removed these records"
-        ))
+        let known = partition.life.incomparable();
+        let mut differs_since = known.and_then(|known| known.differs_since);
+        let compared = match alignment {
+            alignment::Alignment::Equal(agreed) => {
+                // The source's leader does not know the epoch, but both logs have the same records. Without an epoch, the next fetch
+                // does not fail on it.
+                partition.queue.cursor_epoch = match partition.queue.reading.has_unknown_epoch() {
+                    true => LeaderEpoch::NONE,
+                    false => agreed.source_epoch,
+                };
+                partition.logs.compared(
+                    agreed.source_log_start_offset,
+                    agreed.destination_log_start_offset,
+                );
+                if let Life::Aligning { unread, .. } = &mut partition.life {
+                    *unread = agreed.unread;
+                }
+                partition.queue.left_out = agreed.left_out;
+                partition.life.set_incomparable(None);
+                Ok(Comparison::Equal)
+            }
+            alignment::Alignment::Stop(failure) => {
+                let lasted = differs_since.get_or_insert_with(Instant::now).elapsed();
+                // A difference that may pass by itself does not count yet: both logs are compared again later.
+                match failure.may_pass(!partition.is_new(), lasted) {
+                    true => Err(format!(
+                        "{failure}, or the new leader at the source does not know yet that the source removed these records"
+                    )),
+                    false => Ok(Comparison::Differs {
+                        reason: failure.to_string(),
+                        offset: failure.diverged_at(),
+                    }),
+                }
+            }
+            alignment::Alignment::Unavailable(words) => Err(words),
+        };
+        let comparison = compared.unwrap_or_else(|words| {
+            partition.life.set_incomparable(Some(Incomparable {
+                reason: format!("cannot compare both logs yet: {words}"),
+                differs_since,
+            }));
+            let name = &partition.name;
+            debug!(mirror = %self.name, topic = %name.topic, partition = name.partition, %words, "cannot compare yet");
+            self.parts.source.request_refresh();
+            self.parts.destination.request_refresh();
+            Comparison::Unavailable
+        });
+        self.tell(key, generation, |machine| machine.compared(comparison));
     }
 }

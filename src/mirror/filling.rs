@@ -13,7 +13,7 @@ use super::partition::{Partition, PartitionKey};
 use super::queue::{Hole, Queued};
 use super::{Event, Mirror};
 use crate::domain::align::OnGap;
-use crate::domain::partition::{Beginning, Cause, Life, Prefix};
+use crate::domain::partition::{Beginning, Cause, Life, Prefix, Trim};
 use crate::domain::state::PartitionState;
 use crate::domain::state_log::Doubts;
 use crate::domain::types::{BrokerId, LeaderEpoch, TopicPartition};
@@ -30,19 +30,6 @@ const SURELY_BEHIND: Duration = Duration::from_secs(2);
 
 /// From this width on, the progress of a hole is shown, because filling takes a while.
 const WIDE: i64 = 10_000;
-
-/// The removal of a partition's first offsets at the destination.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Trim {
-    Idle,
-    /// A DeleteRecords request is in flight.
-    InFlight,
-    /// DeleteRecords was refused.
-    Refused {
-        /// It is not sent again before this time.
-        until: Instant,
-    },
-}
 
 /// The result of the removal of a partition's first offsets: the new start of its log.
 pub(super) type Trimmed = (PartitionKey, u64, Result<i64, Option<PartitionFault>>);
@@ -363,7 +350,7 @@ impl Mirror {
             BTreeMap::new();
         let now = Instant::now();
         for (key, partition) in &mut self.partitions {
-            let waits = match partition.trim {
+            let waits = match partition.life.trim() {
                 Trim::Idle => false,
                 Trim::InFlight => true,
                 Trim::Refused { until } => until > now,
@@ -375,7 +362,7 @@ impl Mirror {
             let Some(start) = partition.life.wanted_start(&partition.logs, recorded) else {
                 continue;
             };
-            partition.trim = Trim::InFlight;
+            partition.life.set_trim(Trim::InFlight);
             partition.logs.expect_start(start);
             wanted.entry(broker).or_default().push((
                 *key,
@@ -402,7 +389,7 @@ impl Mirror {
             return;
         };
         let name = partition.name.clone();
-        partition.trim = Trim::Idle;
+        partition.life.set_trim(Trim::Idle);
         match outcome {
             Ok(start) => {
                 partition.logs.destination_start = Some(start);
@@ -418,9 +405,9 @@ impl Mirror {
                 code: code @ (ErrorCode::TOPIC_AUTHORIZATION_FAILED | ErrorCode::POLICY_VIOLATION),
                 ..
             })) => {
-                partition.trim = Trim::Refused {
+                partition.life.set_trim(Trim::Refused {
                     until: Instant::now() + TRIM_PAUSE,
-                };
+                });
                 if self.trim_denied.insert(Arc::clone(&name.topic)) {
                     error!(
                         mirror = %self.name, topic = %name.topic, %code,

@@ -28,7 +28,7 @@ impl Mirror {
     /// Stops sending to a partition, because its destination topic is being recreated.
     pub(super) fn stand_aside(&mut self, key: PartitionKey) {
         if let Some(partition) = self.partitions.get_mut(&key) {
-            partition.life = Life::Draining(After::StandAside);
+            partition.life = partition.life.draining(After::StandAside);
             partition.stand_still();
             self.go_on(key);
         }
@@ -95,9 +95,9 @@ impl Mirror {
             return;
         };
         if let Some(partition) = self.partitions.get_mut(&key)
-            && partition.life != Life::Draining(After::Leave)
+            && !partition.life.leaves()
         {
-            partition.life = Life::Draining(After::Leave);
+            partition.life = partition.life.draining(After::Leave);
             partition.stand_still();
             self.go_on(key);
         }

@@ -140,7 +140,7 @@ impl Mirror {
             return;
         };
         // The next owner decides.
-        if partition.life == Life::Draining(After::Leave) {
+        if partition.life.leaves() {
             return;
         }
         let wish = partition.wish.unwrap_or_default();
@@ -414,7 +414,7 @@ impl Mirror {
 
     fn pause(&mut self, key: PartitionKey) {
         if let Some(partition) = self.partitions.get_mut(&key) {
-            partition.life = Life::Draining(After::Pause);
+            partition.life = partition.life.draining(After::Pause);
             partition.stand_still();
             self.go_on(key);
         }
@@ -427,7 +427,7 @@ impl Mirror {
         };
         match partition.life {
             Life::Stopping { .. } => self.go_on_stopping(key),
-            Life::Draining(after) if partition.is_silent() => match after {
+            Life::Draining { after, .. } if partition.is_silent() => match after {
                 After::Pause => {
                     let recorded = &partition.recorded;
                     if recorded.value.state == PartitionState::Pausing && recorded.is_settled() {
@@ -442,11 +442,11 @@ impl Mirror {
                     self.give_up(&now);
                 }
             },
-            Life::Draining(_)
+            Life::Draining { .. }
             | Life::Unknown
             | Life::Resting
             | Life::Aligning { .. }
-            | Life::Copying
+            | Life::Copying { .. }
             | Life::Failed(_) => {}
         }
     }

@@ -5,16 +5,13 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::comparing::Incomparable;
 use super::fetching::SourceLeader;
-use super::filling::Trim;
 use super::lifecycle::{Recorded, Wish};
 use super::queue::Queue;
-use super::transactions::HeldBack;
 use super::verifying::Verification;
 use crate::domain::append::{AppendConfig, AppendMachine};
 use crate::domain::lag::UpToDate;
-use crate::domain::partition::{Failure, Life, Logs, Undecided};
+use crate::domain::partition::{Failure, Life, Logs, Trim, Undecided};
 use crate::domain::read_only::LIFTING;
 use crate::domain::state::PartitionState;
 use crate::domain::status::PartitionStatus;
@@ -54,15 +51,10 @@ pub(super) struct Partition {
     /// The partition is in its lane's list of partitions that may have something to send.
     pub(super) listed: bool,
     pub(super) logs: Logs,
-    /// Open transactions of the source have held the partition back for some time.
-    pub(super) held_back: Option<HeldBack>,
-    pub(super) trim: Trim,
     /// When the source last answered a fetch of the partition, or, during a stop, a question about it.
     pub(super) source_heard_at: Instant,
     /// The last time at which the destination had everything that the source had decided.
     up_to_date: UpToDate<Instant>,
-    /// Why the logs cannot be compared now.
-    pub(super) incomparable: Option<Incomparable>,
     /// Retries since the last successful append.
     pub(super) attempts: u32,
     pub(super) verification: Verification,
@@ -94,11 +86,8 @@ impl Partition {
             refusal: None,
             listed: false,
             logs: Logs::default(),
-            held_back: None,
-            trim: Trim::Idle,
             source_heard_at: Instant::now(),
             up_to_date: UpToDate::new(Instant::now()),
-            incomparable: None,
             attempts: 0,
             verification: Verification::default(),
             metrics,
@@ -116,10 +105,10 @@ impl Partition {
         self.machine = AppendMachine::new(config);
         self.generation = self.generation.saturating_add(1);
         self.round = self.round.saturating_add(1);
-        self.incomparable = None;
+        self.life.set_incomparable(None);
         self.refusal = None;
         self.logs.removed_below = None;
-        self.trim = Trim::Idle;
+        self.life.set_trim(Trim::Idle);
         self.source.is_delayed = false;
         self.queue = Queue::new(self.queue.cursor_epoch);
     }
@@ -139,12 +128,14 @@ impl Partition {
 
     /// True if the partition awaits no answer of the destination.
     pub(super) fn is_silent(&self) -> bool {
-        self.machine.in_flight() == 0 && !self.machine.is_filling() && self.trim != Trim::InFlight
+        self.machine.in_flight() == 0
+            && !self.machine.is_filling()
+            && self.life.trim() != Trim::InFlight
     }
 
     /// True if only the source keeps the partition waiting: with its records, or with a comparison of both logs.
     pub(super) fn lacks_records(&self) -> bool {
-        let can_append = self.machine.cursor().is_some() || self.incomparable.is_some();
+        let can_append = self.machine.cursor().is_some() || self.life.incomparable().is_some();
         can_append && self.queue.is_empty() && self.is_silent()
     }
 
@@ -271,7 +262,7 @@ impl Partition {
                 return words.map(str::to_owned);
             }
             _ => {
-                let incomparable = self.incomparable.as_ref();
+                let incomparable = self.life.incomparable();
                 return incomparable
                     .map(|why| why.reason.clone())
                     .or_else(|| self.waits_for_batch())
@@ -304,7 +295,7 @@ impl Partition {
             destination_high_watermark: logs.destination_high_watermark,
             lag_records: logs.lag(),
             undecided_records: logs.undecided(),
-            open_transaction: self.held_back.as_ref().and_then(|held| held.by.clone()),
+            open_transaction: self.life.held_back_by().cloned(),
             verified: self.verification.status(self.destination_topic_id, now),
             records_mirrored: self.metrics.records_mirrored.get(),
             lag_seconds: Some(

@@ -336,7 +336,7 @@ impl Mirror {
 mod tests {
     use super::*;
     use crate::domain::append::{DRAIN, FillAnswer};
-    use crate::domain::partition::{After, Cause, Life};
+    use crate::domain::partition::{After, Cause, Life, Trim};
     use crate::domain::shard::Refusal;
     use crate::domain::state::DesiredState;
     use crate::domain::state_log::PartitionValue;
@@ -400,6 +400,8 @@ mod tests {
         Life::Stopping {
             stop,
             only_prefix: false,
+            incomparable: None,
+            trim: Trim::Idle,
         }
     }
 
@@ -477,8 +479,8 @@ mod tests {
         use PartitionState as S;
         for (recorded, life) in [
             (S::Stopping, stopping(Stop::Drain)),
-            (S::Pausing, Life::Draining(After::Pause)),
-            (S::Mirroring, Life::Draining(After::Leave)),
+            (S::Pausing, Life::Resting.draining(After::Pause)),
+            (S::Mirroring, Life::Resting.draining(After::Leave)),
         ] {
             let mut rig = Rig::new();
             let key = rig.mirroring(10);
@@ -496,7 +498,10 @@ mod tests {
             rig.pass(Duration::from_secs(1));
             match life {
                 Life::Stopping { .. } => assert!(rig.is_fencing(key)),
-                Life::Draining(After::Pause) => {
+                Life::Draining {
+                    after: After::Pause,
+                    ..
+                } => {
                     assert!(!rig.partition(key).recorded.is_settled(), "PAUSED")
                 }
                 _ => assert!(rig.mirror.partitions.is_empty(), "given up"),
@@ -543,7 +548,7 @@ mod tests {
         use PartitionState as S;
         let end = stopping(Stop::End { end: 11 });
         for (life, wanted, found) in [
-            (Life::Copying, S::Stopping, S::Mirroring),
+            (Life::aligning().copying(), S::Stopping, S::Mirroring),
             (end, S::Stopped, S::Stopping),
         ] {
             let mut rig = Rig::new();

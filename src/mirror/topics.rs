@@ -73,7 +73,7 @@ impl Mirror {
             key
         });
         if let Some(partition) = self.partitions.get_mut(&key)
-            && partition.life == Life::Draining(After::Leave)
+            && partition.life.leaves()
         {
             // The partition came back before its last answers. It takes its next step like a new one.
             partition.life = Life::Unknown;
@@ -200,7 +200,10 @@ impl Mirror {
             Life::Stopping { stop, .. } if stop.is_last() => return,
             Life::Stopping { .. } => return self.stop_without_the_rest(key, &reason),
             // The next owner, or the next topic, shows whether the failure is still there.
-            Life::Draining(After::Leave | After::StandAside) => return self.go_on(key),
+            Life::Draining {
+                after: After::Leave | After::StandAside,
+                ..
+            } => return self.go_on(key),
             _ => {}
         }
         let divergence = match cause {
@@ -296,7 +299,7 @@ mod tests {
             ..Membership::default()
         }));
         rig.mirror.take_topics();
-        assert_eq!(rig.partition(key).life, Life::Draining(After::Leave));
+        assert!(rig.partition(key).life.leaves());
         rig.membership.send_replace(Arc::new(Membership {
             mirror: [name].into(),
             ..Membership::default()

@@ -8,6 +8,7 @@ use tokio::time::Instant;
 
 use super::partition::{Partition, PartitionKey};
 use super::{Event, Mirror};
+use crate::domain::partition::{HeldBack, Life};
 use crate::domain::state::PartitionState;
 use crate::domain::status::OpenTransaction;
 use crate::domain::types::{BrokerId, TopicId, TopicPartition};
@@ -23,15 +24,6 @@ const ASKED_EVERY: Duration = Duration::from_secs(10);
 
 /// How long the source may take to answer.
 const PATIENCE: Duration = Duration::from_secs(5);
-
-/// A last stable offset with undecided records behind it.
-#[derive(Clone, Debug)]
-pub(super) struct HeldBack {
-    last_stable_offset: i64,
-    since: Instant,
-    asked_at: Option<Instant>,
-    pub(super) by: Option<OpenTransaction>,
-}
 
 /// A partition whose open transaction is asked about.
 struct Question {
@@ -49,6 +41,7 @@ impl Mirror {
     /// Looks for transactions that hold partitions back, and asks the source about them.
     pub(super) fn look_for_transactions(&mut self, now: Instant) {
         let mut wanted: BTreeMap<BrokerId, Vec<Question>> = BTreeMap::new();
+        let shown_before = std::mem::take(&mut self.shown_held_back);
         for (key, partition) in &mut self.partitions {
             let open = partition.state() == PartitionState::Mirroring
                 && partition
@@ -57,22 +50,14 @@ impl Mirror {
                     .is_some_and(|records| records > 0);
             let ends = partition.logs.source_ends;
             let at = ends.map_or(-1, |ends| ends.last_stable_offset);
-            let known = partition
-                .held_back
-                .as_ref()
-                .map(|held| held.last_stable_offset);
-            if !open || known != Some(at) {
-                let was = partition.held_back.take();
-                if was.is_some_and(|was| was.by.is_some()) {
-                    self.parts
-                        .metrics
-                        .no_open_transaction(&self.name, &partition.name);
-                }
-            }
+            let Life::Copying { held_back, .. } = &mut partition.life else {
+                continue;
+            };
+            held_back.take_if(|held| !open || held.last_stable_offset != at);
             if !open {
                 continue;
             }
-            let held = partition.held_back.get_or_insert(HeldBack {
+            let held = held_back.get_or_insert(HeldBack {
                 last_stable_offset: at,
                 since: now,
                 asked_at: None,
@@ -91,6 +76,7 @@ impl Mirror {
                     .open_transaction_seconds
                     .with_label_values(&labels);
                 seconds.set(still.as_secs_f64());
+                self.shown_held_back.insert(partition.name.clone());
             }
             let due = held
                 .asked_at
@@ -111,6 +97,9 @@ impl Mirror {
                 last_stable_offset: at,
             });
         }
+        for name in shown_before.difference(&self.shown_held_back) {
+            self.parts.metrics.no_open_transaction(&self.name, name);
+        }
         for (broker, questions) in wanted {
             let cluster = self.parts.source.clone();
             self.asked.push(
@@ -121,12 +110,14 @@ impl Mirror {
     }
 
     pub(super) fn open_transaction(&mut self, (key, generation, at, found): Answer) {
-        let partition = self.partitions.get_mut(&key);
-        let held = partition
-            .filter(|partition| partition.generation == generation)
-            .and_then(|partition| partition.held_back.as_mut())
-            .filter(|held| held.last_stable_offset == at);
-        if let Some(held) = held {
+        if let Some(partition) = self.partitions.get_mut(&key)
+            && partition.generation == generation
+            && let Life::Copying {
+                held_back: Some(held),
+                ..
+            } = &mut partition.life
+            && held.last_stable_offset == at
+        {
             held.by = found.or_else(|| held.by.take());
         }
     }
@@ -186,7 +177,7 @@ fn known(time_ms: i64) -> Option<i64> {
 impl Partition {
     /// The reason shown when a transaction holds the partition back, with the way to end it.
     pub(super) fn waits_for_transaction(&self, source: &str) -> Option<String> {
-        let open = self.held_back.as_ref()?.by.as_ref()?;
+        let open = self.life.held_back_by()?;
         let since = open.started_at_ms.map_or_else(String::new, |ms| {
             let at = UNIX_EPOCH + Duration::from_millis(u64::try_from(ms).unwrap_or(0));
             format!(" since {}", humantime::format_rfc3339_seconds(at))

@@ -76,7 +76,7 @@ impl<T: Moment> Life<T> {
                 _ => return None,
             },
             // Never above the high watermark: offsets that are not copied yet would count as removed.
-            Self::Copying if recorded == PartitionState::Mirroring => {
+            Self::Copying { .. } if recorded == PartitionState::Mirroring => {
                 logs.source_start?.min(replicated)
             }
             // Consumers should not see the fillers of a prefix.
@@ -94,7 +94,7 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
-    use crate::domain::partition::Stop;
+    use crate::domain::partition::{Stop, Trim};
 
     fn aligning(unread: bool, end_offset: Option<i64>) -> Life<Duration> {
         let prefix = end_offset.map(|end_offset| Prefix {
@@ -102,7 +102,12 @@ mod tests {
             begun_at: Duration::ZERO,
             end_offset,
         });
-        Life::Aligning { unread, prefix }
+        Life::Aligning {
+            unread,
+            prefix,
+            incomparable: None,
+            trim: Trim::Idle,
+        }
     }
 
     #[test]
@@ -125,8 +130,15 @@ mod tests {
             (aligning(false, None), true, 20, 50, 0, gap(50)),
             // Consumers read the copy already.
             (aligning(true, None), false, 20, 50, 0, gap(50)),
-            (Life::Copying, true, 20, 50, 0, gap(50)),
-            (Life::Copying, false, 70, 50, 0, Beginning::Record),
+            (Life::aligning().copying(), true, 20, 50, 0, gap(50)),
+            (
+                Life::aligning().copying(),
+                false,
+                70,
+                50,
+                0,
+                Beginning::Record,
+            ),
             (Life::Resting, true, 20, 50, 0, Beginning::Record),
         ] {
             let mut logs = Logs::default();
@@ -142,14 +154,16 @@ mod tests {
         let stopping = |only_prefix| Life::Stopping {
             stop: Stop::Drain,
             only_prefix,
+            incomparable: None,
+            trim: Trim::Idle,
         };
         let far = TRIM_EVERY * 3;
         // The life, the recorded state, the source's start, the destination's high watermark, and the wanted start.
         for (life, recorded, source, replicated, wanted) in [
-            (Life::Copying, Mirroring, 0, 40, None),
-            (Life::Copying, Mirroring, 30, 40, Some(30)),
-            (Life::Copying, Mirroring, 50, 40, Some(40)),
-            (Life::Copying, EpochFencing, 30, 40, None),
+            (Life::aligning().copying(), Mirroring, 0, 40, None),
+            (Life::aligning().copying(), Mirroring, 30, 40, Some(30)),
+            (Life::aligning().copying(), Mirroring, 50, 40, Some(40)),
+            (Life::aligning().copying(), EpochFencing, 30, 40, None),
             (aligning(true, None), Mirroring, 30, 40, None),
             (aligning(true, Some(50)), Mirroring, 50, 40, None),
             (aligning(true, Some(50)), Mirroring, 50, 50, Some(50)),

@@ -15,6 +15,7 @@ mod logs;
 mod reading;
 mod stop;
 mod undecided;
+mod waits;
 
 pub use beginning::{Beginning, Prefix};
 pub use failure::{Cause, Failure, WayOut};
@@ -22,6 +23,7 @@ pub use logs::{Logs, SourceEnds};
 pub use reading::Reading;
 pub use stop::{CatchUp, Goal, Moment, Scene as StopScene, Stop, Task};
 pub use undecided::{Hidden, Transactions, Undecided};
+pub use waits::{HeldBack, Incomparable, Trim};
 
 use std::time::Duration;
 
@@ -43,17 +45,37 @@ pub enum Life<T> {
         unread: bool,
         /// The prefix that is filled first, and then removed.
         prefix: Option<Prefix<T>>,
+        /// Why both logs cannot be compared now.
+        incomparable: Option<Incomparable<T>>,
+        /// The removal of the first offsets at the destination.
+        trim: Trim<T>,
     },
     /// Records are copied.
-    Copying,
+    Copying {
+        /// Open transactions of the source hold the partition back.
+        held_back: Option<HeldBack<T>>,
+        /// Why both logs cannot be compared now.
+        incomparable: Option<Incomparable<T>>,
+        /// The removal of the first offsets at the destination.
+        trim: Trim<T>,
+    },
     /// Nothing more is fetched or sent, and the last answers are awaited.
-    Draining(After),
+    Draining {
+        /// The step after the last answers.
+        after: After,
+        /// The removal of the first offsets at the destination.
+        trim: Trim<T>,
+    },
     /// The partition becomes an ordinary one.
     Stopping {
         /// The current step.
         stop: Stop<T>,
         /// The destination has nothing but the beginning of a prefix. Consumers should not see it, so it is removed.
         only_prefix: bool,
+        /// Why both logs cannot be compared now.
+        incomparable: Option<Incomparable<T>>,
+        /// The removal of the first offsets at the destination.
+        trim: Trim<T>,
     },
     /// Nothing is copied because of an error.
     Failed(Failure<T>),
@@ -76,7 +98,37 @@ impl<T: Moment> Life<T> {
         Self::Aligning {
             unread: false,
             prefix: None,
+            incomparable: None,
+            trim: Trim::Idle,
         }
+    }
+
+    /// The life after both logs were found equal.
+    pub fn copying(&self) -> Self {
+        Self::Copying {
+            held_back: None,
+            incomparable: None,
+            trim: self.trim(),
+        }
+    }
+
+    /// The life that awaits the last answers of this life.
+    pub fn draining(&self, after: After) -> Self {
+        Self::Draining {
+            after,
+            trim: self.trim(),
+        }
+    }
+
+    /// True if the partition goes to another process.
+    pub fn leaves(&self) -> bool {
+        matches!(
+            self,
+            Self::Draining {
+                after: After::Leave,
+                ..
+            }
+        )
     }
 
     /// True if the partition reads or writes logs.
@@ -92,19 +144,19 @@ impl<T: Moment> Life<T> {
     /// True if records are fetched and appended.
     pub fn copies(&self) -> bool {
         match self {
-            Self::Copying => true,
+            Self::Copying { .. } => true,
             Self::Stopping { stop, .. } => stop.copies(),
             Self::Unknown
             | Self::Resting
             | Self::Aligning { .. }
-            | Self::Draining(_)
+            | Self::Draining { .. }
             | Self::Failed(_) => false,
         }
     }
 
     /// True if the next step depends on answers and on time, not on the desired state.
     pub fn goes_on(&self) -> bool {
-        matches!(self, Self::Draining(_) | Self::Stopping { .. })
+        matches!(self, Self::Draining { .. } | Self::Stopping { .. })
     }
 
     /// The prefix that is being filled and removed.
@@ -143,11 +195,18 @@ impl<T: Moment> Life<T> {
     pub fn state(&self, recorded: PartitionState) -> PartitionState {
         match self {
             Self::Unknown => PartitionState::Unknown,
-            Self::Resting | Self::Draining(After::Leave | After::StandAside) => recorded,
+            Self::Resting
+            | Self::Draining {
+                after: After::Leave | After::StandAside,
+                ..
+            } => recorded,
             Self::Aligning { .. } => PartitionState::LogTruncation,
-            Self::Copying if recorded == PartitionState::EpochFencing => recorded,
-            Self::Copying => PartitionState::Mirroring,
-            Self::Draining(After::Pause) => PartitionState::Pausing,
+            Self::Copying { .. } if recorded == PartitionState::EpochFencing => recorded,
+            Self::Copying { .. } => PartitionState::Mirroring,
+            Self::Draining {
+                after: After::Pause,
+                ..
+            } => PartitionState::Pausing,
             Self::Stopping { .. } => PartitionState::Stopping,
             Self::Failed(_) => PartitionState::Failed,
         }
@@ -162,12 +221,14 @@ impl<T: Moment> Life<T> {
         now: T,
     ) -> Option<PartitionState> {
         match (self, recorded, unconfirmed_since) {
-            (Self::Copying, PartitionState::Mirroring, Some(since))
+            (Self::Copying { .. }, PartitionState::Mirroring, Some(since))
                 if since + FENCING_LASTS < now =>
             {
                 Some(PartitionState::EpochFencing)
             }
-            (Self::Copying, PartitionState::EpochFencing, None) => Some(PartitionState::Mirroring),
+            (Self::Copying { .. }, PartitionState::EpochFencing, None) => {
+                Some(PartitionState::Mirroring)
+            }
             _ => None,
         }
     }
@@ -184,7 +245,7 @@ impl<T: Moment> Life<T> {
         let (was_copied, only_prefix) = match self {
             // A partition that did not copy stays at its offset.
             Self::Failed(_) => (false, false),
-            Self::Aligning { unread, prefix } if before == PartitionState::LogTruncation => {
+            Self::Aligning { unread, prefix, .. } if before == PartitionState::LogTruncation => {
                 (is_aligned && prefix.is_none(), *unread && prefix.is_some())
             }
             _ => {
@@ -195,13 +256,15 @@ impl<T: Moment> Life<T> {
         Self::Stopping {
             stop: Stop::begin(was_copied && source_answers, now),
             only_prefix,
+            incomparable: self.incomparable().cloned(),
+            trim: self.trim(),
         }
     }
 
     /// Decides the next step from what is desired and recorded.
     pub fn next(&self, scene: &Scene) -> Next {
         use super::state::PartitionState as S;
-        let works = matches!(self, Self::Aligning { .. } | Self::Copying);
+        let works = matches!(self, Self::Aligning { .. } | Self::Copying { .. });
         match (scene.desired, scene.recorded) {
             (DesiredState::Stopped, S::Stopped) => Next::Rest,
             // Only a partition that has been worked on can be stopped.
@@ -342,7 +405,9 @@ mod tests {
     #[test]
     fn a_stop_is_finished_whatever_is_wanted_meanwhile() {
         for desired in WISHES {
-            let next = Life::<Duration>::Copying.next(&scene(desired, PartitionState::Stopping));
+            let next = Life::<Duration>::aligning()
+                .copying()
+                .next(&scene(desired, PartitionState::Stopping));
             assert_eq!(next, Next::Stop, "{desired:?}");
         }
     }
@@ -355,7 +420,7 @@ mod tests {
         // The life, the step if no write is on its way, the step otherwise, and whether a recorded failure is retried.
         for (life, settled, unsettled, retries) in [
             (Life::aligning(), Next::GoOn, Next::GoOn, false),
-            (Life::Copying, Next::GoOn, Next::GoOn, false),
+            (Life::aligning().copying(), Next::GoOn, Next::GoOn, false),
             (Life::Resting, Next::Start, Next::Start, true),
             (failed(retry, false), Next::Start, Next::GoOn, true),
             (failed(retry, true), Next::Start, Next::Start, true),
@@ -387,16 +452,31 @@ mod tests {
         use PartitionState::{EpochFencing, Mirroring};
         let seconds = Duration::from_secs;
         for (life, recorded, since, written) in [
-            (Life::Copying, Mirroring, None, None),
-            (Life::Copying, Mirroring, Some(seconds(9)), None),
+            (Life::aligning().copying(), Mirroring, None, None),
             (
-                Life::Copying,
+                Life::aligning().copying(),
+                Mirroring,
+                Some(seconds(9)),
+                None,
+            ),
+            (
+                Life::aligning().copying(),
                 Mirroring,
                 Some(seconds(8)),
                 Some(EpochFencing),
             ),
-            (Life::Copying, EpochFencing, Some(seconds(8)), None),
-            (Life::Copying, EpochFencing, None, Some(Mirroring)),
+            (
+                Life::aligning().copying(),
+                EpochFencing,
+                Some(seconds(8)),
+                None,
+            ),
+            (
+                Life::aligning().copying(),
+                EpochFencing,
+                None,
+                Some(Mirroring),
+            ),
             (Life::aligning(), Mirroring, Some(seconds(8)), None),
         ] {
             let found = life.fencing(recorded, since, seconds(10));
@@ -415,11 +495,13 @@ mod tests {
         let filling = |unread| Life::Aligning {
             unread,
             prefix: Some(prefix),
+            incomparable: None,
+            trim: Trim::Idle,
         };
         // The life, the state before STOPPING, whether the last records are copied, and whether the destination has only a prefix.
         for (life, before, copies, only_prefix) in [
-            (Life::Copying, Mirroring, true, false),
-            (Life::Copying, EpochFencing, true, false),
+            (Life::aligning().copying(), Mirroring, true, false),
+            (Life::aligning().copying(), EpochFencing, true, false),
             // Another owner has begun the stop.
             (Life::Unknown, Mirroring, true, false),
             (Life::Unknown, Paused, false, false),
@@ -454,16 +536,22 @@ mod tests {
         let stopping = Life::Stopping {
             stop: Stop::Drain,
             only_prefix: false,
+            incomparable: None,
+            trim: Trim::Idle,
         };
         for (life, recorded, shown) in [
             (Life::Unknown, S::Paused, S::Unknown),
             (Life::Resting, S::Paused, S::Paused),
             (Life::aligning(), S::Mirroring, S::LogTruncation),
-            (Life::Copying, S::Mirroring, S::Mirroring),
-            (Life::Copying, S::EpochFencing, S::EpochFencing),
-            (Life::Copying, S::Failed, S::Mirroring),
-            (Life::Draining(After::Pause), S::Pausing, S::Pausing),
-            (Life::Draining(After::Leave), S::Mirroring, S::Mirroring),
+            (Life::aligning().copying(), S::Mirroring, S::Mirroring),
+            (Life::aligning().copying(), S::EpochFencing, S::EpochFencing),
+            (Life::aligning().copying(), S::Failed, S::Mirroring),
+            (Life::Resting.draining(After::Pause), S::Pausing, S::Pausing),
+            (
+                Life::Resting.draining(After::Leave),
+                S::Mirroring,
+                S::Mirroring,
+            ),
             (stopping, S::Stopping, S::Stopping),
             (failed(WayOut::Operator, false), S::Mirroring, S::Failed),
         ] {

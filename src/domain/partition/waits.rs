@@ -1,0 +1,111 @@
+//! The waits that only some states of a partition have: for a comparison, a removal or a transaction. Must not ask brokers.
+
+use super::{Life, Moment};
+use crate::domain::status::OpenTransaction;
+
+/// Why both logs cannot be compared now. `T` is a point in time.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Incomparable<T> {
+    /// The reason, in words.
+    pub reason: String,
+    /// Since when the logs differ in a way that may pass.
+    pub differs_since: Option<T>,
+}
+
+/// The removal of a partition's first offsets at the destination.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Trim<T> {
+    /// A removal may begin.
+    Idle,
+    /// A DeleteRecords request is in flight.
+    InFlight,
+    /// DeleteRecords was refused.
+    Refused {
+        /// It is not sent again before this time.
+        until: T,
+    },
+}
+
+/// A last stable offset of the source with undecided records behind it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct HeldBack<T> {
+    /// The offset.
+    pub last_stable_offset: i64,
+    /// Since when the offset stands still.
+    pub since: T,
+    /// When the source was last asked for the reason.
+    pub asked_at: Option<T>,
+    /// The transaction that the source has named.
+    pub by: Option<OpenTransaction>,
+}
+
+impl<T: Moment> Life<T> {
+    /// Why both logs cannot be compared now.
+    pub fn incomparable(&self) -> Option<&Incomparable<T>> {
+        match self {
+            Self::Aligning { incomparable, .. }
+            | Self::Copying { incomparable, .. }
+            | Self::Stopping { incomparable, .. } => incomparable.as_ref(),
+            Self::Unknown | Self::Resting | Self::Draining { .. } | Self::Failed(_) => None,
+        }
+    }
+
+    /// Notes the result of a comparison, in the states that wait for it.
+    pub fn set_incomparable(&mut self, why: Option<Incomparable<T>>) {
+        if let Self::Aligning { incomparable, .. }
+        | Self::Copying { incomparable, .. }
+        | Self::Stopping { incomparable, .. } = self
+        {
+            *incomparable = why;
+        }
+    }
+
+    /// The removal of the first offsets.
+    pub fn trim(&self) -> Trim<T> {
+        match self {
+            Self::Aligning { trim, .. }
+            | Self::Copying { trim, .. }
+            | Self::Draining { trim, .. }
+            | Self::Stopping { trim, .. } => *trim,
+            Self::Unknown | Self::Resting | Self::Failed(_) => Trim::Idle,
+        }
+    }
+
+    /// Notes a step of the removal, in the states that wait for it.
+    pub fn set_trim(&mut self, step: Trim<T>) {
+        if let Self::Aligning { trim, .. }
+        | Self::Copying { trim, .. }
+        | Self::Draining { trim, .. }
+        | Self::Stopping { trim, .. } = self
+        {
+            *trim = step;
+        }
+    }
+
+    /// The open transaction of the source that holds the partition back.
+    pub fn held_back_by(&self) -> Option<&OpenTransaction> {
+        match self {
+            Self::Copying { held_back, .. } => held_back.as_ref()?.by.as_ref(),
+            _ => None,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+    use crate::domain::partition::After;
+    use crate::domain::state::PartitionState;
+
+    #[test]
+    fn a_pause_and_a_stop_await_the_removal_of_the_state_before() {
+        let mut life = Life::aligning();
+        life.set_trim(Trim::InFlight);
+        let life = life.copying();
+        assert_eq!(life.draining(After::Pause).trim(), Trim::InFlight);
+        let life = life.stopping(PartitionState::Mirroring, true, true, Duration::ZERO);
+        assert_eq!(life.trim(), Trim::InFlight);
+    }
+}
