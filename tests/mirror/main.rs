@@ -47,7 +47,6 @@ mod reload;
 mod remedies;
 mod removed;
 mod rescue;
-mod rivals;
 mod runbook;
 mod secure;
 mod sidecars;

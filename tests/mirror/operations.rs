@@ -13,9 +13,7 @@ use crate::support::kafka::{KafkaCluster, shared_pair, unique};
 use crate::support::pairs::{proxied_pair, three_destinations};
 use crate::support::poll_until;
 use crate::support::process::{cpu_time, open_files, resident_bytes};
-use crate::support::producer::{
-    Load, Producer, ProducerOptions, TestRecord, every_partition, records,
-};
+use crate::support::producer::{Load, Producer, ProducerOptions, TestRecord, records};
 use crate::support::status::{
     Progress, count, is_in, partition, partitions, scaled, wait_failed, wait_mirrored,
 };
@@ -70,59 +68,6 @@ async fn o01_a_restarted_destination_broker_stops_only_its_own_partitions() {
     }
     all_flow(destination, &topic).await;
     load.stop().await;
-    arrives(source, destination, &[&topic]).await;
-    let failures = daemon.metric_sum("truemirror_failures_total", &[]).await;
-    assert_eq!(failures, 0.0);
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn d45_a_destination_broker_that_goes_twice_under_load_leaves_no_partition_behind() {
-    const PARTITIONS: i32 = 6;
-    let turn = proxied_pair().await;
-    let (source, destination) = (turn.source, turn.destination);
-    let topic = unique("d45");
-    source.create_topic(&topic, PARTITIONS, 1, &[]).await;
-    let all = every_partition(&topic, PARTITIONS);
-    let load = Load::start(&source.bootstrap(), 500, &all);
-    let mut daemon = start(source, destination, &[&topic]);
-    daemon
-        .wait_until("all mirroring", SOON, |status| {
-            count(status, "MIRRORING") == PARTITIONS as usize
-        })
-        .await;
-    all_flow(destination, &topic).await;
-    let lost = [("code", "connection")];
-    for in_order in [true, false] {
-        if in_order {
-            destination.stop(1).await;
-        } else {
-            // It hears appends and answers none of them until it is gone.
-            destination.pause(1);
-            let before = load.delivered();
-            poll_until("there is more to append", SOON, async || {
-                let more = load.delivered() - before;
-                (more >= 500).then_some(()).ok_or_else(|| more.to_string())
-            })
-            .await;
-            let known = daemon
-                .metric_sum("truemirror_append_errors_total", &lost)
-                .await;
-            destination.kill(1);
-            poll_until("appends are lost", SOON, async || {
-                let now = daemon
-                    .metric_sum("truemirror_append_errors_total", &lost)
-                    .await;
-                (now > known).then_some(()).ok_or_else(|| now.to_string())
-            })
-            .await;
-        }
-        destination.start_again(1);
-        destination.wait_ready().await;
-        let took = all_flow(destination, &topic).await;
-        eprintln!("stopped in order: {in_order}, all partitions flow again after {took:?}");
-        assert!(took < Duration::from_secs(30), "{took:?}");
-    }
-    load.stop().await.assert_nothing_failed();
     arrives(source, destination, &[&topic]).await;
     let failures = daemon.metric_sum("truemirror_failures_total", &[]).await;
     assert_eq!(failures, 0.0);

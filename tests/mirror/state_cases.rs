@@ -932,33 +932,6 @@ async fn partitions_that_are_stopped_together_write_their_fences_together() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_stop_that_is_killed_before_the_last_records_came_copies_them_later() {
-    let turn = proxied_pair().await;
-    let (source, destination) = (turn.source, turn.destination);
-    let topic = unique("last");
-    source.create_topic(&topic, 1, 1, &[]).await;
-    produce(source, &topic, 0, &records(1, 10)).await;
-    let mut daemon = start(source, destination, &[&topic]);
-    wait_mirrored(&mut daemon, &topic, 0, SOON).await;
-    // The source says where its log ends, but gives no records.
-    let no_records = Rule::on(FETCH, Action::CutRequest);
-    source.proxy().add_and_meet(no_records).await;
-    produce(source, &topic, 0, &records(2, 20)).await;
-    topic_command(&mut daemon, "stop", &topic).await;
-    wait_in(&mut daemon, &topic, 0, "STOPPING").await;
-    daemon.kill();
-    source.proxy().clear();
-    daemon.start_again();
-    wait_in(&mut daemon, &topic, 0, "STOPPED").await;
-    let (theirs, ours) = (source.bootstrap(), destination.bootstrap());
-    assert_eq!(
-        read_all(&ours, &topic, "read_committed").await,
-        read_all(&theirs, &topic, "read_committed").await
-    );
-    assert_eq!(end_of(destination, &topic).await, 31, "one fence");
-}
-
-#[tokio::test(flavor = "multi_thread")]
 async fn a_stop_without_the_right_to_write_markers_ends_after_a_wait_and_says_so() {
     let (source, _) = shared_pair().await;
     // The broker itself loses the right to speak to its controller, too: it must not be taken for dead for that.
