@@ -88,40 +88,6 @@ fn copy(from: &Path, to: &Path) {
 // ---- logs that were replaced
 
 #[tokio::test(flavor = "multi_thread")]
-async fn d18_a_source_that_was_restored_and_has_grown_again_is_found_where_it_differs() {
-    let turn = proxied_pair().await;
-    let (source, destination) = (turn.source, turn.destination);
-    let topic = unique("d18");
-    source.create_topic(&topic, 1, 1, &[]).await;
-    produce(source, &topic, 0, &records(1, 90)).await;
-    let mut daemon = start(source, destination, &[&topic]);
-    wait_mirrored(&mut daemon, &topic, 0, SOON).await;
-    source.stop(1).await;
-    // The log of the topic alone: the cluster's own metadata goes on.
-    let log = source.broker_log_dir(1).join(format!("{topic}-0"));
-    let kept = source.directory().join("kept");
-    copy(&log, &kept);
-    source.start_again(1);
-    source.wait_ready().await;
-    produce(source, &topic, 0, &records(2, 10)).await;
-    arrives(source, destination, &[&topic]).await;
-    source.stop(1).await;
-    std::fs::remove_dir_all(&log).unwrap();
-    copy(&kept, &log);
-    source.start_again(1);
-    source.wait_ready().await;
-    let before = content(destination, &topic).await;
-    produce(source, &topic, 0, &records(3, 15)).await;
-    wait_failed(&mut daemon, &topic, 0, &["offset 90"], SOON).await;
-    assert_eq!(content(destination, &topic).await, before);
-    // And by one that has just begun.
-    daemon.kill();
-    daemon.start_again();
-    wait_failed(&mut daemon, &topic, 0, &["offset 90"], SOON).await;
-    assert_eq!(content(destination, &topic).await, before);
-}
-
-#[tokio::test(flavor = "multi_thread")]
 async fn a_source_that_shows_again_what_was_removed_on_both_sides_is_waited_for() {
     let (source, destination) = shared_pair().await;
     let topic = unique("again");
@@ -143,59 +109,6 @@ async fn a_source_that_shows_again_what_was_removed_on_both_sides_is_waited_for(
     wait_mirrored(&mut daemon, &topic, 0, SOON).await;
     arrives(source, destination, &[&topic]).await;
     assert_eq!(daemon.log_lines_with(&["FAILED"]), Vec::<String>::new());
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn d19_d22_leaders_move_without_data_and_an_unclean_one_replaces_records() {
-    let turn = three_sources().await;
-    let (source, destination) = (turn.source, turn.destination);
-    let (moved, topic) = (unique("d22"), unique("d19"));
-    source.create_topic(&moved, 1, 3, &[]).await;
-    let configs = [
-        ("unclean.leader.election.enable", "true"),
-        ("min.insync.replicas", "1"),
-    ];
-    source.create_topic(&topic, 1, 2, &configs).await;
-    for topic in [&moved, &topic] {
-        produce(source, topic, 0, &records(1, 10)).await;
-    }
-    let mut daemon = start(source, destination, &[&moved, &topic]);
-    for topic in [&moved, &topic] {
-        wait_mirrored(&mut daemon, topic, 0, SOON).await;
-    }
-    // D22: four times, and then there is something to copy.
-    for _ in 0..4 {
-        let leader = source.leader_of(&moved, 0).await;
-        source.move_leader(&moved, 0, leader % 3 + 1).await;
-    }
-    produce(source, &moved, 0, &records(2, 5)).await;
-    arrives(source, destination, &[&moved]).await;
-    wait_in(&mut daemon, &moved, 0, "MIRRORING").await;
-    // D19: the follower misses ten records that are mirrored, and leads.
-    let leader = source.leader_of(&topic, 0).await;
-    let replicas = source.partitions(&topic).await.unwrap()[&0]
-        .replicas
-        .clone();
-    let follower = *replicas.iter().find(|id| **id != leader).unwrap();
-    source.stop(follower).await;
-    produce(source, &topic, 0, &records(3, 10)).await;
-    arrives(source, destination, &[&topic]).await;
-    let before = content(destination, &topic).await;
-    source.kill(leader);
-    source.start_again(follower);
-    source.wait_ready().await;
-    poll_until("the follower leads", SOON, async || {
-        let found = source.partitions(&topic).await?;
-        match found[&0].leader {
-            Some(found) if found == follower => Ok(()),
-            other => Err(format!("{other:?}")),
-        }
-    })
-    .await;
-    produce(source, &topic, 0, &records(4, 5)).await;
-    wait_failed(&mut daemon, &topic, 0, &["offset 10"], SOON).await;
-    assert_eq!(content(destination, &topic).await, before);
-    wait_in(&mut daemon, &moved, 0, "MIRRORING").await;
 }
 
 // ---- answers
@@ -502,4 +415,96 @@ async fn a_hole_at_the_end_of_the_log_is_filled_once_a_batch_stands_behind_it() 
     let (end, seen) = content(turn.destination, &topic).await;
     assert_eq!((end, seen.len()), (20, 15));
     wait_in(&mut daemon, &topic, 0, "MIRRORING").await;
+}
+
+/// For `tests/run full`: brokers restart.
+mod long {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn d18_a_source_that_was_restored_and_has_grown_again_is_found_where_it_differs() {
+        let turn = proxied_pair().await;
+        let (source, destination) = (turn.source, turn.destination);
+        let topic = unique("d18");
+        source.create_topic(&topic, 1, 1, &[]).await;
+        produce(source, &topic, 0, &records(1, 90)).await;
+        let mut daemon = start(source, destination, &[&topic]);
+        wait_mirrored(&mut daemon, &topic, 0, SOON).await;
+        source.stop(1).await;
+        // The log of the topic alone: the cluster's own metadata goes on.
+        let log = source.broker_log_dir(1).join(format!("{topic}-0"));
+        let kept = source.directory().join("kept");
+        copy(&log, &kept);
+        source.start_again(1);
+        source.wait_ready().await;
+        produce(source, &topic, 0, &records(2, 10)).await;
+        arrives(source, destination, &[&topic]).await;
+        source.stop(1).await;
+        std::fs::remove_dir_all(&log).unwrap();
+        copy(&kept, &log);
+        source.start_again(1);
+        source.wait_ready().await;
+        let before = content(destination, &topic).await;
+        produce(source, &topic, 0, &records(3, 15)).await;
+        wait_failed(&mut daemon, &topic, 0, &["offset 90"], SOON).await;
+        assert_eq!(content(destination, &topic).await, before);
+        // And by one that has just begun.
+        daemon.kill();
+        daemon.start_again();
+        wait_failed(&mut daemon, &topic, 0, &["offset 90"], SOON).await;
+        assert_eq!(content(destination, &topic).await, before);
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn d19_d22_leaders_move_without_data_and_an_unclean_one_replaces_records() {
+        let turn = three_sources().await;
+        let (source, destination) = (turn.source, turn.destination);
+        let (moved, topic) = (unique("d22"), unique("d19"));
+        source.create_topic(&moved, 1, 3, &[]).await;
+        let configs = [
+            ("unclean.leader.election.enable", "true"),
+            ("min.insync.replicas", "1"),
+        ];
+        source.create_topic(&topic, 1, 2, &configs).await;
+        for topic in [&moved, &topic] {
+            produce(source, topic, 0, &records(1, 10)).await;
+        }
+        let mut daemon = start(source, destination, &[&moved, &topic]);
+        for topic in [&moved, &topic] {
+            wait_mirrored(&mut daemon, topic, 0, SOON).await;
+        }
+        // D22: four times, and then there is something to copy.
+        for _ in 0..4 {
+            let leader = source.leader_of(&moved, 0).await;
+            source.move_leader(&moved, 0, leader % 3 + 1).await;
+        }
+        produce(source, &moved, 0, &records(2, 5)).await;
+        arrives(source, destination, &[&moved]).await;
+        wait_in(&mut daemon, &moved, 0, "MIRRORING").await;
+        // D19: the follower misses ten records that are mirrored, and leads.
+        let leader = source.leader_of(&topic, 0).await;
+        let replicas = source.partitions(&topic).await.unwrap()[&0]
+            .replicas
+            .clone();
+        let follower = *replicas.iter().find(|id| **id != leader).unwrap();
+        source.stop(follower).await;
+        produce(source, &topic, 0, &records(3, 10)).await;
+        arrives(source, destination, &[&topic]).await;
+        let before = content(destination, &topic).await;
+        source.kill(leader);
+        source.start_again(follower);
+        source.wait_ready().await;
+        poll_until("the follower leads", SOON, async || {
+            let found = source.partitions(&topic).await?;
+            match found[&0].leader {
+                Some(found) if found == follower => Ok(()),
+                other => Err(format!("{other:?}")),
+            }
+        })
+        .await;
+        produce(source, &topic, 0, &records(4, 5)).await;
+        wait_failed(&mut daemon, &topic, 0, &["offset 10"], SOON).await;
+        assert_eq!(content(destination, &topic).await, before);
+        wait_in(&mut daemon, &moved, 0, "MIRRORING").await;
+    }
 }

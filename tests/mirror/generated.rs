@@ -48,7 +48,7 @@ async fn any_source_is_mirrored_as_its_consumers_see_it() {
         .ok()
         .and_then(|seed| seed.parse().ok())
         .unwrap_or_else(|| u64::from(rand::random::<u32>()));
-    let seeds: Vec<u64> = (0..scaled(6, 200))
+    let seeds: Vec<u64> = (0..scaled(4, 200))
         .map(|at| first.wrapping_add(at))
         .collect();
     for group in ONCE_FAILED.chunks(GROUP).chain(seeds.chunks(GROUP)) {
@@ -822,6 +822,7 @@ async fn read(
     let topic = topic.to_owned();
     let seen = tokio::task::spawn_blocking(move || {
         let consumer: BaseConsumer = ClientConfig::new()
+            .set("fetch.wait.max.ms", "50")
             .set("bootstrap.servers", &bootstrap)
             .set("group.id", "the-list-commits-nothing")
             .set("enable.auto.commit", "false")

@@ -5,7 +5,8 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
-use crate::support::kafka::{ClusterOptions as KafkaOptions, KafkaCluster, unique};
+use crate::support::kafka::{ClusterOptions as KafkaOptions, KafkaCluster, shared_pair, unique};
+use crate::support::pairs::proxied_pair;
 use crate::support::proxy::Mode;
 use crate::support::status::scaled;
 use crate::support::{client, poll_until, started_once};
@@ -24,8 +25,7 @@ use truemirror::kafka::group::{
 
 const SOON: Duration = Duration::from_secs(60);
 
-/// One cluster for all tests: they use groups of their own. Members that are to be frozen go through its proxy, all others
-/// beside it.
+/// Three brokers for the tests in `long`. Each test has its own group.
 struct Shared {
     kafka: KafkaCluster,
     /// Whoever stops brokers has it alone.
@@ -35,9 +35,7 @@ struct Shared {
 async fn shared() -> &'static Shared {
     static SHARED: OnceLock<Shared> = OnceLock::new();
     started_once(&SHARED, async || {
-        let options = KafkaOptions::three_brokers("group")
-            .proxied()
-            .with("offsets.topic.replication.factor", "3");
+        let options = KafkaOptions::three_brokers("group");
         Shared {
             kafka: KafkaCluster::start(options).await,
             turn: RwLock::new(()),
@@ -316,9 +314,8 @@ fn sizes(sidecars: &[&Sidecar]) -> Vec<(usize, usize)> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn one_gets_everything_two_share_evenly_and_who_leaves_hands_over() {
-    let shared = shared().await;
-    let _turn = shared.turn.read().await;
-    let mut fleet = Fleet::new(&shared.kafka, "even", Duration::from_secs(30));
+    let (_, kafka) = shared_pair().await;
+    let mut fleet = Fleet::new(kafka, "even", Duration::from_secs(30));
     fleet.want(pieces(12, 5));
     let first = fleet.start("first", None);
     let took = fleet.settled("one has all", &[&first], || Ok(())).await;
@@ -369,9 +366,8 @@ async fn one_gets_everything_two_share_evenly_and_who_leaves_hands_over() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn what_is_not_given_up_in_time_goes_all_the_same_and_is_nobodys_before() {
-    let shared = shared().await;
-    let _turn = shared.turn.read().await;
-    let mut fleet = Fleet::new(&shared.kafka, "stuck", Duration::from_secs(30));
+    let (_, kafka) = shared_pair().await;
+    let mut fleet = Fleet::new(kafka, "stuck", Duration::from_secs(30));
     fleet.slowness = Duration::from_secs(3600);
     fleet.give_up_timeout = Duration::from_secs(6);
     fleet.want(pieces(8, 4));
@@ -406,292 +402,9 @@ async fn what_is_not_given_up_in_time_goes_all_the_same_and_is_nobodys_before() 
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn tens_of_thousands_of_partitions_go_through_one_group() {
-    let per_topic = scaled(20, 100);
-    let all: usize = 500 * usize::try_from(per_topic).unwrap();
-    let shared = shared().await;
-    let _turn = shared.turn.read().await;
-    let mut fleet = Fleet::new(&shared.kafka, "large", Duration::from_secs(15));
-    let topics = (0..500).map(|n| format!("a-topic-with-a-name-of-usual-length-{n}"));
-    let piece = |topic: &str, number| Work {
-        partition: TopicPartition::new(topic, number),
-        leader: None,
-    };
-    fleet.want(
-        topics
-            .flat_map(|topic| (0..per_topic).map(move |n| piece(&topic, n)))
-            .collect(),
-    );
-    let first = fleet.start("first", None);
-    let took = fleet.settled("one has all", &[&first], || Ok(())).await;
-    eprintln!("{all} partitions are one member's after {took:?}");
-    let second = fleet.start("second", None);
-    let both = [&first, &second];
-    let even = || match sizes(&both)[..] {
-        [(one, 0), (other, 0)] if one == all / 2 && other == all / 2 => Ok(()),
-        ref other => Err(format!("{other:?}")),
-    };
-    let took = fleet.settled("two share", &both, even).await;
-    let pause = fleet.longest_pause();
-    eprintln!("two share {all} partitions after {took:?}, what moved was nobody's for {pause:?}");
-}
-
-/// Tells the group of the leaders that the cluster's metadata shows.
-async fn follow_leaders(kafka: &KafkaCluster, topics: &[&str], wanted: watch::Sender<Wanted>) {
-    let servers = kafka.direct_bootstrap();
-    let servers = servers.split(',').map(str::to_owned).collect();
-    let mut options = ClusterOptions::new(Side::Destination, servers);
-    options.metadata_max_age = Duration::from_millis(300);
-    let cluster = Cluster::new(options).unwrap();
-    cluster.set_topics(topics.iter().map(|topic| Arc::from(*topic)));
-    let mut leaders = cluster.watch();
-    loop {
-        let work: Vec<Work> = leaders
-            .borrow_and_update()
-            .topics
-            .iter()
-            .flat_map(|(topic, metadata)| {
-                metadata.partitions.iter().map(|(number, partition)| Work {
-                    partition: TopicPartition::new(topic, *number),
-                    leader: partition.leader,
-                })
-            })
-            .collect();
-        if !work.is_empty() {
-            wanted.send_replace(Some(work.into()));
-        }
-        leaders.changed().await.unwrap();
-    }
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn those_beside_brokers_get_what_these_lead_follow_a_move_and_kafkas_tool_shows_it() {
-    let shared = shared().await;
-    let _turn = shared.turn.read().await;
-    let kafka = &shared.kafka;
-    let topic = unique("led");
-    kafka.create_topic(&topic, 9, 2, &[]).await;
-    kafka.create_topic(STATE_TOPIC, 6, 1, &[]).await;
-    let mut fleet = Fleet::new(kafka, "beside", Duration::from_secs(15));
-    let mut following = JoinSet::new();
-    let (names, wanted) = (topic.clone(), fleet.wanted.clone());
-    following.spawn(async move { follow_leaders(kafka, &[&names, STATE_TOPIC], wanted).await });
-    let sidecars = [1, 2, 3].map(|id| fleet.start(&format!("beside-{id}"), Some(id)));
-    let all: Vec<_> = sidecars.iter().collect();
-    let led = async || -> BTreeMap<TopicPartition, i32> {
-        let mut led = BTreeMap::new();
-        for topic in [&*topic, STATE_TOPIC] {
-            let shown = async || kafka.partitions(topic).await;
-            for (number, partition) in poll_until("the leaders", SOON, shown).await {
-                led.insert(
-                    TopicPartition::new(topic, number),
-                    partition.leader.unwrap(),
-                );
-            }
-        }
-        led
-    };
-    let beside = |led: BTreeMap<TopicPartition, i32>| {
-        for (sidecar, broker) in sidecars.iter().zip(1..) {
-            let leads = led.iter().filter(|(_, leader)| **leader == broker);
-            let leads: BTreeSet<_> = leads.map(|(tp, _)| tp.clone()).collect();
-            if sidecar.work() != leads {
-                return Err(format!("{} has {:?}", sidecar.id, sidecar.work()));
-            }
-        }
-        Ok(())
-    };
-    let before = led().await;
-    let took = fleet
-        .settled("beside their leaders", &all, || beside(before.clone()))
-        .await;
-    eprintln!("three members have what their brokers lead after {took:?}");
-    fleet.losses();
-
-    for moved in 0..scaled(2, 10) {
-        let tp = TopicPartition::new(&topic, moved % 9);
-        let to = led().await[&tp] % 3 + 1;
-        kafka.move_leader(&topic, tp.partition, to).await;
-        let now = led().await;
-        assert_eq!(now[&tp], to);
-        let took = fleet
-            .settled("the move is followed", &all, || beside(now.clone()))
-            .await;
-        eprintln!(
-            "a move of {tp} to broker {to} is followed {took:?} after it was seen everywhere, nobody's for {:?}",
-            fleet.longest_pause()
-        );
-        let losses = fleet.losses();
-        assert!(
-            losses.iter().all(|(_, lost)| *lost == tp),
-            "only {tp} moves: {losses:?}"
-        );
-    }
-
-    let shown = kafka
-        .tool(
-            "org.apache.kafka.tools.consumer.group.ConsumerGroupCommand",
-            &[
-                "--bootstrap-server",
-                &kafka.direct_bootstrap(),
-                "--describe",
-                "--group",
-                &fleet.group,
-            ],
-        )
-        .await;
-    eprintln!("{shown}");
-    for sidecar in &sidecars {
-        for tp in sidecar.work() {
-            let rows = shown.lines().filter(|line| {
-                let cells: Vec<_> = line.split_whitespace().collect();
-                cells.get(1) == Some(&&*tp.topic)
-                    && cells.get(2) == Some(&&*tp.partition.to_string())
-                    && cells.get(6).is_some_and(|id| id.starts_with(&sidecar.id))
-            });
-            assert_eq!(rows.count(), 1, "{tp} of {}", sidecar.id);
-        }
-    }
-}
-
-/// Looks again and again whether these may decide; how often they could not.
-async fn watch_rights(handles: Vec<GroupHandle>) -> usize {
-    let mut without = 0;
-    let end = Instant::now() + Duration::from_secs(3600);
-    while Instant::now() < end {
-        without += handles.iter().filter(|h| !h.lease().may_decide()).count();
-        if without > 0 {
-            return without;
-        }
-        tokio::time::sleep(Duration::from_millis(20)).await;
-    }
-    without
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn a_dead_one_is_replaced_after_its_session_and_a_restarted_one_never_misses_its_work() {
-    let shared = shared().await;
-    let _turn = shared.turn.read().await;
-    let mut fleet = Fleet::new(&shared.kafka, "restart", Duration::from_secs(15));
-    fleet.want(pieces(12, 6));
-    let mut sidecars: BTreeMap<&str, Sidecar> = BTreeMap::new();
-    for id in ["a", "b", "c"] {
-        sidecars.insert(id, fleet.start(id, None));
-    }
-    let even = |sidecars: &[&Sidecar]| match sizes(sidecars)[..] {
-        [(4, 2), (4, 2), (4, 2)] => Ok(()),
-        ref other => Err(format!("{other:?}")),
-    };
-    let all: Vec<_> = sidecars.values().collect();
-    fleet.settled("three share", &all, || even(&all)).await;
-
-    // Each in turn, so that the leader is among them.
-    for round in 0..scaled(1, 5) {
-        for id in ["a", "b", "c"] {
-            let old = sidecars.remove(id).unwrap();
-            let (had, now) = (old.work(), old.now());
-            let (generation, leads) = (now.generation, now.leads);
-            let others: Vec<_> = sidecars.values().map(|s| s.handle.clone()).collect();
-            fleet.losses();
-            let mut rights = JoinSet::new();
-            rights.spawn(watch_rights(others));
-            if round % 2 == 0 {
-                old.kill().await;
-            } else {
-                old.stop().await.unwrap();
-            }
-            let begin = Instant::now();
-            let new = fleet.start(id, None);
-            poll_until("the work is back", SOON, async || {
-                let back = new.work() == had && new.handle.lease().may_decide();
-                back.then_some(()).ok_or_else(|| format!("{:?}", new.now()))
-            })
-            .await;
-            let took = begin.elapsed();
-            eprintln!("restart of {id} (leads: {leads}): work back after {took:?}");
-            assert!(took < fleet.session, "{took:?}");
-            // Two heartbeats later nothing has come of it: there was no rebalance.
-            let first = new.handle.lease().last_contact().unwrap();
-            poll_until("two heartbeats", SOON, async || {
-                let contact = new.handle.lease().last_contact().unwrap();
-                (contact > first + Duration::from_secs(3))
-                    .then_some(())
-                    .ok_or_else(|| format!("{contact:?}"))
-            })
-            .await;
-            sidecars.insert(id, new);
-            for sidecar in sidecars.values() {
-                assert_eq!(sidecar.now().generation, generation, "{}", sidecar.id);
-            }
-            assert_eq!(
-                sidecars[id].now().leads,
-                leads,
-                "the leader stays the leader"
-            );
-            assert!(
-                rights.try_join_next().is_none(),
-                "the others could always decide"
-            );
-            assert_eq!(fleet.losses(), [], "nobody lost anything");
-        }
-
-        // One that comes back under another address is heard of, and nothing is touched by that either.
-        let id = ["a", "b", "c"][round % 3];
-        fleet.relocate(id);
-        sidecars.remove(id).unwrap().kill().await;
-        sidecars.insert(id, fleet.start(id, None));
-        let all: Vec<_> = sidecars.values().collect();
-        let address = fleet.address(id);
-        let took = fleet
-            .settled("the new address is known", &all, || {
-                for sidecar in &all {
-                    let known = sidecar.now();
-                    let known = known.members.iter().find(|m| &*m.sidecar_id == id);
-                    if known.is_none_or(|m| m.advertised.to_string() != address) {
-                        return Err(format!("{}: {known:?}", sidecar.id));
-                    }
-                }
-                even(&all)
-            })
-            .await;
-        eprintln!("the new address of {id} is known after {took:?}");
-        assert_eq!(fleet.losses(), [], "nobody lost anything");
-    }
-
-    // A leader that was restarted still follows the work.
-    fleet.want(pieces(15, 6));
-    let all: Vec<_> = sidecars.values().collect();
-    fleet.settled("more work", &all, || Ok(())).await;
-
-    let dead = sidecars.remove("b").unwrap();
-    let had = dead.work();
-    fleet.losses();
-    dead.kill().await;
-    let begin = Instant::now();
-    let left: Vec<_> = sidecars.values().collect();
-    fleet
-        .settled("the dead one is replaced", &left, || Ok(()))
-        .await;
-    let took = begin.elapsed();
-    eprintln!(
-        "a dead member's {} partitions are taken over after {took:?}, session {:?}",
-        had.len(),
-        fleet.session
-    );
-    // From its last heartbeat, which was at most a third of the session before its death.
-    assert!(
-        took > fleet.session * 2 / 3 - Duration::from_millis(200),
-        "{took:?}"
-    );
-    assert!(took < fleet.session * 3, "{took:?}");
-    assert_eq!(fleet.losses(), [], "the others kept what they had");
-}
-
-#[tokio::test(flavor = "multi_thread")]
 async fn who_is_frozen_may_not_decide_any_more_before_another_has_its_work() {
-    let shared = shared().await;
-    let _turn = shared.turn.read().await;
-    let kafka = &shared.kafka;
+    let turn = proxied_pair().await;
+    let kafka = turn.destination;
     let mut fleet = Fleet::new(kafka, "frozen", Duration::from_secs(15));
     fleet.want(pieces(8, 4));
     let frozen = fleet.start_at("frozen", None, &kafka.bootstrap());
@@ -756,9 +469,8 @@ async fn who_is_frozen_may_not_decide_any_more_before_another_has_its_work() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn of_two_processes_with_one_id_the_first_ends_with_words_that_name_it() {
-    let shared = shared().await;
-    let _turn = shared.turn.read().await;
-    let mut fleet = Fleet::new(&shared.kafka, "twice", Duration::from_secs(6));
+    let (_, kafka) = shared_pair().await;
+    let mut fleet = Fleet::new(kafka, "twice", Duration::from_secs(6));
     fleet.want(pieces(4, 2));
     let mut first = fleet.start("twin", None);
     fleet.settled("one has all", &[&first], || Ok(())).await;
@@ -780,7 +492,7 @@ async fn of_two_processes_with_one_id_the_first_ends_with_words_that_name_it() {
     })
     .await;
     // A session that no broker allows is said, not tried for ever.
-    let mut hopeless = Fleet::new(&shared.kafka, "hopeless", Duration::from_secs(7200));
+    let mut hopeless = Fleet::new(kafka, "hopeless", Duration::from_secs(7200));
     let mut member = hopeless.start("patient", None);
     let error = member
         .member
@@ -795,161 +507,451 @@ async fn of_two_processes_with_one_id_the_first_ends_with_words_that_name_it() {
     );
 }
 
-/// The broker that coordinates the group.
-async fn coordinator_of(kafka: &KafkaCluster, group: &str) -> i32 {
-    let request = FindCoordinatorRequest::default()
-        .with_key_type(0)
-        .with_coordinator_keys(vec![StrBytes::from_string(group.into())]);
-    poll_until("a coordinator", SOON, async || {
-        let id = kafka
-            .broker_ids()
-            .into_iter()
-            .find(|id| kafka.pid(*id).is_some());
-        let address = kafka.internal_address(id.unwrap());
-        let answer = client::call(address, 4, &request, Duration::from_secs(5)).await?;
-        let found = &answer.coordinators[0];
-        match found.error_code {
-            0 => Ok(found.node_id.0),
-            code => Err(format!("error {code}")),
-        }
-    })
-    .await
-}
+/// For `tests/run full`: these tests need three brokers, or wait for many sessions.
+mod long {
+    use super::*;
 
-#[tokio::test(flavor = "multi_thread")]
-async fn the_group_outlives_its_coordinator() {
-    let shared = shared().await;
-    let _turn = shared.turn.write().await;
-    let kafka = &shared.kafka;
-    let mut fleet = Fleet::new(kafka, "orphans", Duration::from_secs(10));
-    fleet.want(pieces(8, 4));
-    let a = fleet.start("a", None);
-    let b = fleet.start("b", None);
-    let even = |sidecars: &[&Sidecar]| match sizes(sidecars)[..] {
-        [(4, 2), (4, 2)] => Ok(()),
-        ref other => Err(format!("{other:?}")),
-    };
-    fleet
-        .settled("two share", &[&a, &b], || even(&[&a, &b]))
-        .await;
-    kafka.wait_in_sync("__consumer_offsets").await;
-    fleet.losses();
-    for orderly in [true, false] {
-        let coordinator = coordinator_of(kafka, &fleet.group).await;
-        let generation = a.now().generation;
-        let begin = Instant::now();
-        if orderly {
-            kafka.stop(coordinator).await;
-        } else {
-            kafka.kill(coordinator);
+    #[tokio::test(flavor = "multi_thread")]
+    async fn tens_of_thousands_of_partitions_go_through_one_group() {
+        let per_topic = scaled(20, 100);
+        let all: usize = 500 * usize::try_from(per_topic).unwrap();
+        let shared = shared().await;
+        let _turn = shared.turn.read().await;
+        let mut fleet = Fleet::new(&shared.kafka, "large", Duration::from_secs(15));
+        let topics = (0..500).map(|n| format!("a-topic-with-a-name-of-usual-length-{n}"));
+        let piece = |topic: &str, number| Work {
+            partition: TopicPartition::new(topic, number),
+            leader: None,
+        };
+        fleet.want(
+            topics
+                .flat_map(|topic| (0..per_topic).map(move |n| piece(&topic, n)))
+                .collect(),
+        );
+        let first = fleet.start("first", None);
+        let took = fleet.settled("one has all", &[&first], || Ok(())).await;
+        eprintln!("{all} partitions are one member's after {took:?}");
+        let second = fleet.start("second", None);
+        let both = [&first, &second];
+        let even = || match sizes(&both)[..] {
+            [(one, 0), (other, 0)] if one == all / 2 && other == all / 2 => Ok(()),
+            ref other => Err(format!("{other:?}")),
+        };
+        let took = fleet.settled("two share", &both, even).await;
+        let pause = fleet.longest_pause();
+        eprintln!(
+            "two share {all} partitions after {took:?}, what moved was nobody's for {pause:?}"
+        );
+    }
+
+    /// Tells the group of the leaders that the cluster's metadata shows.
+    async fn follow_leaders(kafka: &KafkaCluster, topics: &[&str], wanted: watch::Sender<Wanted>) {
+        let servers = kafka.direct_bootstrap();
+        let servers = servers.split(',').map(str::to_owned).collect();
+        let mut options = ClusterOptions::new(Side::Destination, servers);
+        options.metadata_max_age = Duration::from_millis(300);
+        let cluster = Cluster::new(options).unwrap();
+        cluster.set_topics(topics.iter().map(|topic| Arc::from(*topic)));
+        let mut leaders = cluster.watch();
+        loop {
+            let work: Vec<Work> = leaders
+                .borrow_and_update()
+                .topics
+                .iter()
+                .flat_map(|(topic, metadata)| {
+                    metadata.partitions.iter().map(|(number, partition)| Work {
+                        partition: TopicPartition::new(topic, *number),
+                        leader: partition.leader,
+                    })
+                })
+                .collect();
+            if !work.is_empty() {
+                wanted.send_replace(Some(work.into()));
+            }
+            leaders.changed().await.unwrap();
         }
-        let gone = a.handle.lease().last_contact().unwrap();
-        poll_until("contact with the next coordinator", SOON, async || {
-            for sidecar in [&a, &b] {
-                let contact = sidecar.handle.lease().last_contact().unwrap();
-                if contact <= gone + Duration::from_secs(1) || !sidecar.handle.lease().may_decide()
-                {
-                    return Err(format!("{}: {contact:?}, {gone:?}", sidecar.id));
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn those_beside_brokers_get_what_these_lead_follow_a_move_and_kafkas_tool_shows_it() {
+        let shared = shared().await;
+        let _turn = shared.turn.read().await;
+        let kafka = &shared.kafka;
+        let topic = unique("led");
+        kafka.create_topic(&topic, 9, 2, &[]).await;
+        kafka.create_topic(STATE_TOPIC, 6, 1, &[]).await;
+        let mut fleet = Fleet::new(kafka, "beside", Duration::from_secs(15));
+        let mut following = JoinSet::new();
+        let (names, wanted) = (topic.clone(), fleet.wanted.clone());
+        following.spawn(async move { follow_leaders(kafka, &[&names, STATE_TOPIC], wanted).await });
+        let sidecars = [1, 2, 3].map(|id| fleet.start(&format!("beside-{id}"), Some(id)));
+        let all: Vec<_> = sidecars.iter().collect();
+        let led = async || -> BTreeMap<TopicPartition, i32> {
+            let mut led = BTreeMap::new();
+            for topic in [&*topic, STATE_TOPIC] {
+                let shown = async || kafka.partitions(topic).await;
+                for (number, partition) in poll_until("the leaders", SOON, shown).await {
+                    led.insert(
+                        TopicPartition::new(topic, number),
+                        partition.leader.unwrap(),
+                    );
+                }
+            }
+            led
+        };
+        let beside = |led: BTreeMap<TopicPartition, i32>| {
+            for (sidecar, broker) in sidecars.iter().zip(1..) {
+                let leads = led.iter().filter(|(_, leader)| **leader == broker);
+                let leads: BTreeSet<_> = leads.map(|(tp, _)| tp.clone()).collect();
+                if sidecar.work() != leads {
+                    return Err(format!("{} has {:?}", sidecar.id, sidecar.work()));
                 }
             }
             Ok(())
-        })
-        .await;
-        let next = coordinator_of(kafka, &fleet.group).await;
-        eprintln!(
-            "coordinator {coordinator} gone (orderly: {orderly}), {next} has the group after {:?}; generation {generation} -> {}",
-            begin.elapsed(),
-            a.now().generation
-        );
-        fleet
-            .settled("two share still", &[&a, &b], || even(&[&a, &b]))
-            .await;
-        assert_eq!(fleet.losses(), [], "nobody lost anything");
-        kafka.start_again(coordinator);
-        kafka.wait_ready().await;
-        kafka.wait_in_sync("__consumer_offsets").await;
-    }
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn nobody_ever_has_what_another_has_whoever_comes_goes_dies_and_comes_back() {
-    let shared = shared().await;
-    let _turn = shared.turn.read().await;
-    let seed: u64 = std::env::var("TRUEMIRROR_TEST_SEED")
-        .ok()
-        .and_then(|seed| seed.parse().ok())
-        .unwrap_or_else(rand::random);
-    eprintln!("TRUEMIRROR_TEST_SEED={seed}");
-    let mut bits = seed | 1;
-    let mut roll = move |sides: usize| {
-        bits ^= bits << 13;
-        bits ^= bits >> 7;
-        bits ^= bits << 17;
-        (bits >> 33) as usize % sides
-    };
-    let mut fleet = Fleet::new(&shared.kafka, "storm", Duration::from_secs(6));
-    fleet.slowness = Duration::from_millis(300);
-    let mut work = pieces(30, 10);
-    fleet.want(work.clone());
-    let ids = ["a", "b", "c", "d"];
-    let mut running: BTreeMap<&str, Sidecar> = BTreeMap::new();
-    let begin = Instant::now();
-    let steps = scaled(12, 100);
-    for step in 0..steps {
-        let id = ids[roll(ids.len())];
-        if roll(4) == 0 {
-            fleet.relocate(id);
-        }
-        let what = match (running.remove(id), roll(6)) {
-            (None, _) => {
-                running.insert(id, fleet.start(id, Some(1 + roll(3) as i32)));
-                "starts"
-            }
-            (Some(old), 0) => {
-                old.kill().await;
-                "dies"
-            }
-            (Some(old), 1) => {
-                old.leave().await;
-                "leaves"
-            }
-            (Some(old), 2) => {
-                old.kill().await;
-                running.insert(id, fleet.start(id, Some(1 + roll(3) as i32)));
-                "dies and comes back"
-            }
-            (Some(old), 3) => {
-                old.stop().await.unwrap();
-                running.insert(id, fleet.start(id, None));
-                "is restarted"
-            }
-            (Some(old), _) => {
-                running.insert(id, old);
-                for _ in 0..5 {
-                    let at = roll(work.len());
-                    work[at].leader = [None, Some(1), Some(2), Some(3)][roll(4)].map(BrokerId);
-                }
-                fleet.want(work.clone());
-                "sees leaders move"
-            }
         };
-        eprintln!("{:?} step {step}: {id} {what}", begin.elapsed());
-        fleet.no_faults();
-        if roll(3) == 0 && !running.is_empty() {
-            let all: Vec<_> = running.values().collect();
-            fleet.settled("all work is done", &all, || Ok(())).await;
-        } else {
-            tokio::time::sleep(Duration::from_millis(100 * roll(15) as u64)).await;
+        let before = led().await;
+        let took = fleet
+            .settled("beside their leaders", &all, || beside(before.clone()))
+            .await;
+        eprintln!("three members have what their brokers lead after {took:?}");
+        fleet.losses();
+
+        for moved in 0..scaled(2, 10) {
+            let tp = TopicPartition::new(&topic, moved % 9);
+            let to = led().await[&tp] % 3 + 1;
+            kafka.move_leader(&topic, tp.partition, to).await;
+            let now = led().await;
+            assert_eq!(now[&tp], to);
+            let took = fleet
+                .settled("the move is followed", &all, || beside(now.clone()))
+                .await;
+            eprintln!(
+                "a move of {tp} to broker {to} is followed {took:?} after it was seen everywhere, nobody's for {:?}",
+                fleet.longest_pause()
+            );
+            let losses = fleet.losses();
+            assert!(
+                losses.iter().all(|(_, lost)| *lost == tp),
+                "only {tp} moves: {losses:?}"
+            );
+        }
+
+        let shown = kafka
+            .tool(
+                "org.apache.kafka.tools.consumer.group.ConsumerGroupCommand",
+                &[
+                    "--bootstrap-server",
+                    &kafka.direct_bootstrap(),
+                    "--describe",
+                    "--group",
+                    &fleet.group,
+                ],
+            )
+            .await;
+        eprintln!("{shown}");
+        for sidecar in &sidecars {
+            for tp in sidecar.work() {
+                let rows = shown.lines().filter(|line| {
+                    let cells: Vec<_> = line.split_whitespace().collect();
+                    cells.get(1) == Some(&&*tp.topic)
+                        && cells.get(2) == Some(&&*tp.partition.to_string())
+                        && cells.get(6).is_some_and(|id| id.starts_with(&sidecar.id))
+                });
+                assert_eq!(rows.count(), 1, "{tp} of {}", sidecar.id);
+            }
         }
     }
-    if running.is_empty() {
-        running.insert("a", fleet.start("a", None));
+
+    /// Looks again and again whether these may decide; how often they could not.
+    async fn watch_rights(handles: Vec<GroupHandle>) -> usize {
+        let mut without = 0;
+        let end = Instant::now() + Duration::from_secs(3600);
+        while Instant::now() < end {
+            without += handles.iter().filter(|h| !h.lease().may_decide()).count();
+            if without > 0 {
+                return without;
+            }
+            tokio::time::sleep(Duration::from_millis(20)).await;
+        }
+        without
     }
-    let all: Vec<_> = running.values().collect();
-    fleet.settled("all work is done", &all, || Ok(())).await;
-    eprintln!(
-        "{steps} steps in {:?}, {} processes",
-        begin.elapsed(),
-        fleet.started
-    );
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_dead_one_is_replaced_after_its_session_and_a_restarted_one_never_misses_its_work() {
+        let shared = shared().await;
+        let _turn = shared.turn.read().await;
+        let mut fleet = Fleet::new(&shared.kafka, "restart", Duration::from_secs(15));
+        fleet.want(pieces(12, 6));
+        let mut sidecars: BTreeMap<&str, Sidecar> = BTreeMap::new();
+        for id in ["a", "b", "c"] {
+            sidecars.insert(id, fleet.start(id, None));
+        }
+        let even = |sidecars: &[&Sidecar]| match sizes(sidecars)[..] {
+            [(4, 2), (4, 2), (4, 2)] => Ok(()),
+            ref other => Err(format!("{other:?}")),
+        };
+        let all: Vec<_> = sidecars.values().collect();
+        fleet.settled("three share", &all, || even(&all)).await;
+
+        // Each in turn, so that the leader is among them.
+        for round in 0..scaled(1, 5) {
+            for id in ["a", "b", "c"] {
+                let old = sidecars.remove(id).unwrap();
+                let (had, now) = (old.work(), old.now());
+                let (generation, leads) = (now.generation, now.leads);
+                let others: Vec<_> = sidecars.values().map(|s| s.handle.clone()).collect();
+                fleet.losses();
+                let mut rights = JoinSet::new();
+                rights.spawn(watch_rights(others));
+                if round % 2 == 0 {
+                    old.kill().await;
+                } else {
+                    old.stop().await.unwrap();
+                }
+                let begin = Instant::now();
+                let new = fleet.start(id, None);
+                poll_until("the work is back", SOON, async || {
+                    let back = new.work() == had && new.handle.lease().may_decide();
+                    back.then_some(()).ok_or_else(|| format!("{:?}", new.now()))
+                })
+                .await;
+                let took = begin.elapsed();
+                eprintln!("restart of {id} (leads: {leads}): work back after {took:?}");
+                assert!(took < fleet.session, "{took:?}");
+                // Two heartbeats later nothing has come of it: there was no rebalance.
+                let first = new.handle.lease().last_contact().unwrap();
+                poll_until("two heartbeats", SOON, async || {
+                    let contact = new.handle.lease().last_contact().unwrap();
+                    (contact > first + Duration::from_secs(3))
+                        .then_some(())
+                        .ok_or_else(|| format!("{contact:?}"))
+                })
+                .await;
+                sidecars.insert(id, new);
+                for sidecar in sidecars.values() {
+                    assert_eq!(sidecar.now().generation, generation, "{}", sidecar.id);
+                }
+                assert_eq!(
+                    sidecars[id].now().leads,
+                    leads,
+                    "the leader stays the leader"
+                );
+                assert!(
+                    rights.try_join_next().is_none(),
+                    "the others could always decide"
+                );
+                assert_eq!(fleet.losses(), [], "nobody lost anything");
+            }
+
+            // One that comes back under another address is heard of, and nothing is touched by that either.
+            let id = ["a", "b", "c"][round % 3];
+            fleet.relocate(id);
+            sidecars.remove(id).unwrap().kill().await;
+            sidecars.insert(id, fleet.start(id, None));
+            let all: Vec<_> = sidecars.values().collect();
+            let address = fleet.address(id);
+            let took = fleet
+                .settled("the new address is known", &all, || {
+                    for sidecar in &all {
+                        let known = sidecar.now();
+                        let known = known.members.iter().find(|m| &*m.sidecar_id == id);
+                        if known.is_none_or(|m| m.advertised.to_string() != address) {
+                            return Err(format!("{}: {known:?}", sidecar.id));
+                        }
+                    }
+                    even(&all)
+                })
+                .await;
+            eprintln!("the new address of {id} is known after {took:?}");
+            assert_eq!(fleet.losses(), [], "nobody lost anything");
+        }
+
+        // A leader that was restarted still follows the work.
+        fleet.want(pieces(15, 6));
+        let all: Vec<_> = sidecars.values().collect();
+        fleet.settled("more work", &all, || Ok(())).await;
+
+        let dead = sidecars.remove("b").unwrap();
+        let had = dead.work();
+        fleet.losses();
+        dead.kill().await;
+        let begin = Instant::now();
+        let left: Vec<_> = sidecars.values().collect();
+        fleet
+            .settled("the dead one is replaced", &left, || Ok(()))
+            .await;
+        let took = begin.elapsed();
+        eprintln!(
+            "a dead member's {} partitions are taken over after {took:?}, session {:?}",
+            had.len(),
+            fleet.session
+        );
+        // From its last heartbeat, which was at most a third of the session before its death.
+        assert!(
+            took > fleet.session * 2 / 3 - Duration::from_millis(200),
+            "{took:?}"
+        );
+        assert!(took < fleet.session * 3, "{took:?}");
+        assert_eq!(fleet.losses(), [], "the others kept what they had");
+    }
+
+    /// The broker that coordinates the group.
+    async fn coordinator_of(kafka: &KafkaCluster, group: &str) -> i32 {
+        let request = FindCoordinatorRequest::default()
+            .with_key_type(0)
+            .with_coordinator_keys(vec![StrBytes::from_string(group.into())]);
+        poll_until("a coordinator", SOON, async || {
+            let id = kafka
+                .broker_ids()
+                .into_iter()
+                .find(|id| kafka.pid(*id).is_some());
+            let address = kafka.internal_address(id.unwrap());
+            let answer = client::call(address, 4, &request, Duration::from_secs(5)).await?;
+            let found = &answer.coordinators[0];
+            match found.error_code {
+                0 => Ok(found.node_id.0),
+                code => Err(format!("error {code}")),
+            }
+        })
+        .await
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn the_group_outlives_its_coordinator() {
+        let shared = shared().await;
+        let _turn = shared.turn.write().await;
+        let kafka = &shared.kafka;
+        let mut fleet = Fleet::new(kafka, "orphans", Duration::from_secs(10));
+        fleet.want(pieces(8, 4));
+        let a = fleet.start("a", None);
+        let b = fleet.start("b", None);
+        let even = |sidecars: &[&Sidecar]| match sizes(sidecars)[..] {
+            [(4, 2), (4, 2)] => Ok(()),
+            ref other => Err(format!("{other:?}")),
+        };
+        fleet
+            .settled("two share", &[&a, &b], || even(&[&a, &b]))
+            .await;
+        kafka.wait_in_sync("__consumer_offsets").await;
+        fleet.losses();
+        for orderly in [true, false] {
+            let coordinator = coordinator_of(kafka, &fleet.group).await;
+            let generation = a.now().generation;
+            let begin = Instant::now();
+            if orderly {
+                kafka.stop(coordinator).await;
+            } else {
+                kafka.kill(coordinator);
+            }
+            let gone = a.handle.lease().last_contact().unwrap();
+            poll_until("contact with the next coordinator", SOON, async || {
+                for sidecar in [&a, &b] {
+                    let contact = sidecar.handle.lease().last_contact().unwrap();
+                    if contact <= gone + Duration::from_secs(1)
+                        || !sidecar.handle.lease().may_decide()
+                    {
+                        return Err(format!("{}: {contact:?}, {gone:?}", sidecar.id));
+                    }
+                }
+                Ok(())
+            })
+            .await;
+            let next = coordinator_of(kafka, &fleet.group).await;
+            eprintln!(
+                "coordinator {coordinator} gone (orderly: {orderly}), {next} has the group after {:?}; generation {generation} -> {}",
+                begin.elapsed(),
+                a.now().generation
+            );
+            fleet
+                .settled("two share still", &[&a, &b], || even(&[&a, &b]))
+                .await;
+            assert_eq!(fleet.losses(), [], "nobody lost anything");
+            kafka.start_again(coordinator);
+            kafka.wait_ready().await;
+            kafka.wait_in_sync("__consumer_offsets").await;
+        }
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn nobody_ever_has_what_another_has_whoever_comes_goes_dies_and_comes_back() {
+        let shared = shared().await;
+        let _turn = shared.turn.read().await;
+        let seed: u64 = std::env::var("TRUEMIRROR_TEST_SEED")
+            .ok()
+            .and_then(|seed| seed.parse().ok())
+            .unwrap_or_else(rand::random);
+        eprintln!("TRUEMIRROR_TEST_SEED={seed}");
+        let mut bits = seed | 1;
+        let mut roll = move |sides: usize| {
+            bits ^= bits << 13;
+            bits ^= bits >> 7;
+            bits ^= bits << 17;
+            (bits >> 33) as usize % sides
+        };
+        let mut fleet = Fleet::new(&shared.kafka, "storm", Duration::from_secs(6));
+        fleet.slowness = Duration::from_millis(300);
+        let mut work = pieces(30, 10);
+        fleet.want(work.clone());
+        let ids = ["a", "b", "c", "d"];
+        let mut running: BTreeMap<&str, Sidecar> = BTreeMap::new();
+        let begin = Instant::now();
+        let steps = scaled(12, 100);
+        for step in 0..steps {
+            let id = ids[roll(ids.len())];
+            if roll(4) == 0 {
+                fleet.relocate(id);
+            }
+            let what = match (running.remove(id), roll(6)) {
+                (None, _) => {
+                    running.insert(id, fleet.start(id, Some(1 + roll(3) as i32)));
+                    "starts"
+                }
+                (Some(old), 0) => {
+                    old.kill().await;
+                    "dies"
+                }
+                (Some(old), 1) => {
+                    old.leave().await;
+                    "leaves"
+                }
+                (Some(old), 2) => {
+                    old.kill().await;
+                    running.insert(id, fleet.start(id, Some(1 + roll(3) as i32)));
+                    "dies and comes back"
+                }
+                (Some(old), 3) => {
+                    old.stop().await.unwrap();
+                    running.insert(id, fleet.start(id, None));
+                    "is restarted"
+                }
+                (Some(old), _) => {
+                    running.insert(id, old);
+                    for _ in 0..5 {
+                        let at = roll(work.len());
+                        work[at].leader = [None, Some(1), Some(2), Some(3)][roll(4)].map(BrokerId);
+                    }
+                    fleet.want(work.clone());
+                    "sees leaders move"
+                }
+            };
+            eprintln!("{:?} step {step}: {id} {what}", begin.elapsed());
+            fleet.no_faults();
+            if roll(3) == 0 && !running.is_empty() {
+                let all: Vec<_> = running.values().collect();
+                fleet.settled("all work is done", &all, || Ok(())).await;
+            } else {
+                tokio::time::sleep(Duration::from_millis(100 * roll(15) as u64)).await;
+            }
+        }
+        if running.is_empty() {
+            running.insert("a", fleet.start("a", None));
+        }
+        let all: Vec<_> = running.values().collect();
+        fleet.settled("all work is done", &all, || Ok(())).await;
+        eprintln!(
+            "{steps} steps in {:?}, {} processes",
+            begin.elapsed(),
+            fleet.started
+        );
+    }
 }

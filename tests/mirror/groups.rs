@@ -365,41 +365,46 @@ async fn y12_a_source_that_is_frozen_at_the_start_is_synced_when_it_is_back() {
     wait_offset(destination, &group, &topic, 70).await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn y13_each_group_is_committed_at_its_own_coordinator_which_may_go_and_come_back() {
-    let turn = protocol::proxied_pair().await;
-    let (source, destination) = (turn.source, turn.destination);
-    let topic = unique("y13");
-    source.create_topic(&topic, 1, 2, &[]).await;
-    produce(source, &topic, 0, &records(1, 100)).await;
-    let mut groups = Vec::new();
-    let mut of_first = 0;
-    while groups.len() < 10 {
-        let group = unique("y13-g");
-        let first = coordinator(destination, &group).await == 1;
-        if first == (of_first < 5) {
-            of_first += u32::from(first);
-            groups.push(group);
+/// For `tests/run full`: a broker restarts.
+mod long {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn y13_each_group_is_committed_at_its_own_coordinator_which_may_go_and_come_back() {
+        let turn = protocol::proxied_pair().await;
+        let (source, destination) = (turn.source, turn.destination);
+        let topic = unique("y13");
+        source.create_topic(&topic, 1, 2, &[]).await;
+        produce(source, &topic, 0, &records(1, 100)).await;
+        let mut groups = Vec::new();
+        let mut of_first = 0;
+        while groups.len() < 10 {
+            let group = unique("y13-g");
+            let first = coordinator(destination, &group).await == 1;
+            if first == (of_first < 5) {
+                of_first += u32::from(first);
+                groups.push(group);
+            }
         }
+        let wanted = async |offset: i64| {
+            for (number, group) in (0..).zip(&groups) {
+                commit(source, group, &[(&topic, 0, offset + number)], "").await;
+            }
+        };
+        let arrives = async |offset: i64| {
+            for (number, group) in (0..).zip(&groups) {
+                wait_offset(destination, group, &topic, offset + number).await;
+            }
+        };
+        wanted(10).await;
+        let (from, to) = (source.bootstrap(), destination.bootstrap());
+        let extra = "[mirror.groups]\ninterval = \"200ms\"\ninclude = [\"y13-g.*\"]\n";
+        let one_server = to.split(',').next().unwrap();
+        let _daemon = Daemon::start(&config(&from, one_server, &[&topic], extra));
+        arrives(10).await;
+        destination.stop(1).await;
+        wanted(30).await;
+        destination.start_again(1);
+        arrives(30).await;
     }
-    let wanted = async |offset: i64| {
-        for (number, group) in (0..).zip(&groups) {
-            commit(source, group, &[(&topic, 0, offset + number)], "").await;
-        }
-    };
-    let arrives = async |offset: i64| {
-        for (number, group) in (0..).zip(&groups) {
-            wait_offset(destination, group, &topic, offset + number).await;
-        }
-    };
-    wanted(10).await;
-    let (from, to) = (source.bootstrap(), destination.bootstrap());
-    let extra = "[mirror.groups]\ninterval = \"200ms\"\ninclude = [\"y13-g.*\"]\n";
-    let one_server = to.split(',').next().unwrap();
-    let _daemon = Daemon::start(&config(&from, one_server, &[&topic], extra));
-    arrives(10).await;
-    destination.stop(1).await;
-    wanted(30).await;
-    destination.start_again(1);
-    arrives(30).await;
 }

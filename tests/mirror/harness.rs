@@ -283,34 +283,7 @@ async fn configs_batches_tools_and_load() {
     assert_ne!(source.cluster_id(), destination.cluster_id());
 }
 
-#[tokio::test]
-async fn many_records_are_compared_in_time() {
-    let (source, _) = shared_pair().await;
-    let topic = unique("many");
-    source.create_topic(&topic, 4, 1, &[]).await;
-    let options = ProducerOptions::default().codec("lz4");
-    let producer = Producer::new(&source.bootstrap(), &options).await;
-    let content = records(1, 25_000);
-    let rounds = scaled(2, 10);
-    for _ in 0..rounds {
-        for partition in 0..4 {
-            producer.produce(&topic, partition, &content).await;
-        }
-    }
-    let begin = Instant::now();
-    let bootstrap = source.bootstrap();
-    let deadline = Duration::from_secs(60);
-    wait_for_same_end(&bootstrap, &bootstrap, &[&topic], deadline).await;
-    let report = assert_equal(&bootstrap, &bootstrap, &[&topic], &CheckOptions::default()).await;
-    assert_eq!(report.records, rounds * 100_000);
-    eprintln!(
-        "{} records against themselves: {:?}",
-        report.records,
-        begin.elapsed()
-    );
-}
-
-/// For `tests/run full`.
+/// For `tests/run full`: these tests of the harness start brokers or write many records.
 mod long {
     use super::*;
 
@@ -356,99 +329,169 @@ mod long {
             assert!(crate::support::process::cpu_time(*pid).unwrap() > Duration::ZERO);
         }
     }
-}
 
-#[tokio::test]
-async fn the_proxy_spoils_what_it_is_asked_to() {
-    let cluster = KafkaCluster::start(ClusterOptions::new("proxy").proxied()).await;
-    let topic = unique("proxy");
-    cluster.create_topic(&topic, 1, 1, &[]).await;
-    let proxy = cluster.proxy();
-    let options = ProducerOptions {
-        // What librdkafka waits for the answer to a Produce; its request.timeout.ms binds the broker only.
-        extra: vec![("socket.timeout.ms".into(), "3000".into())],
-        ..ProducerOptions::default().idempotent()
-    };
-    let producer = Producer::new(&cluster.bootstrap(), &options).await;
-    let one = [TestRecord::new("k", "v")];
-    assert_eq!(producer.produce(&topic, 0, &one).await, [0]);
-    // One, or more if the broker was slow or refused it at first.
-    let requests = proxy.requests(PRODUCE);
-    assert!(requests >= 1, "{:?}", proxy.all_requests());
-    assert!(proxy.requests(METADATA) >= 1);
-    let in_versions = (0..32).map(|version| proxy.requests_in(PRODUCE, version));
-    assert_eq!(in_versions.sum::<u64>(), requests);
+    #[tokio::test]
+    async fn many_records_are_compared_in_time() {
+        let (source, _) = shared_pair().await;
+        let topic = unique("many");
+        source.create_topic(&topic, 4, 1, &[]).await;
+        let options = ProducerOptions::default().codec("lz4");
+        let producer = Producer::new(&source.bootstrap(), &options).await;
+        let content = records(1, 25_000);
+        let rounds = scaled(2, 10);
+        for _ in 0..rounds {
+            for partition in 0..4 {
+                producer.produce(&topic, partition, &content).await;
+            }
+        }
+        let begin = Instant::now();
+        let bootstrap = source.bootstrap();
+        let deadline = Duration::from_secs(60);
+        wait_for_same_end(&bootstrap, &bootstrap, &[&topic], deadline).await;
+        let report =
+            assert_equal(&bootstrap, &bootstrap, &[&topic], &CheckOptions::default()).await;
+        assert_eq!(report.records, rounds * 100_000);
+        eprintln!(
+            "{} records against themselves: {:?}",
+            report.records,
+            begin.elapsed()
+        );
+    }
 
-    let delay = Duration::from_millis(400);
-    proxy.add(Rule::on(PRODUCE, Action::DelayAnswer(delay)).once());
-    let begin = Instant::now();
-    producer.produce(&topic, 0, &one).await;
-    assert!(begin.elapsed() >= delay, "{:?}", begin.elapsed());
-
-    // The broker appends, the answer is lost in three ways; the idempotent retry must not append again.
-    for action in [Action::CutAnswer, Action::SwallowAnswer, Action::Stall] {
-        let before = proxy.applied();
+    #[tokio::test]
+    async fn the_proxy_spoils_what_it_is_asked_to() {
+        let cluster = KafkaCluster::start(ClusterOptions::new("proxy").proxied()).await;
+        let topic = unique("proxy");
+        cluster.create_topic(&topic, 1, 1, &[]).await;
+        let proxy = cluster.proxy();
+        let options = ProducerOptions {
+            // What librdkafka waits for the answer to a Produce; its request.timeout.ms binds the broker only.
+            extra: vec![("socket.timeout.ms".into(), "3000".into())],
+            ..ProducerOptions::default().idempotent()
+        };
+        let producer = Producer::new(&cluster.bootstrap(), &options).await;
+        let one = [TestRecord::new("k", "v")];
+        assert_eq!(producer.produce(&topic, 0, &one).await, [0]);
+        // One, or more if the broker was slow or refused it at first.
         let requests = proxy.requests(PRODUCE);
-        proxy.add(Rule::on(PRODUCE, action.clone()).broker(1).once());
-        let end = ends(&cluster.direct_bootstrap(), &topic, "read_committed").await[&0].1;
+        assert!(requests >= 1, "{:?}", proxy.all_requests());
+        assert!(proxy.requests(METADATA) >= 1);
+        let in_versions = (0..32).map(|version| proxy.requests_in(PRODUCE, version));
+        assert_eq!(in_versions.sum::<u64>(), requests);
+
+        let delay = Duration::from_millis(400);
+        proxy.add(Rule::on(PRODUCE, Action::DelayAnswer(delay)).once());
+        let begin = Instant::now();
         producer.produce(&topic, 0, &one).await;
+        assert!(begin.elapsed() >= delay, "{:?}", begin.elapsed());
+
+        // The broker appends, the answer is lost in three ways; the idempotent retry must not append again.
+        for action in [Action::CutAnswer, Action::SwallowAnswer, Action::Stall] {
+            let before = proxy.applied();
+            let requests = proxy.requests(PRODUCE);
+            proxy.add(Rule::on(PRODUCE, action.clone()).broker(1).once());
+            let end = ends(&cluster.direct_bootstrap(), &topic, "read_committed").await[&0].1;
+            producer.produce(&topic, 0, &one).await;
+            let seen = ends(&cluster.direct_bootstrap(), &topic, "read_committed").await[&0].1;
+            assert_eq!(seen, end + 1, "{action:?}");
+            assert_eq!(proxy.applied(), before + 1, "{action:?}");
+            assert!(proxy.requests(PRODUCE) >= requests + 2, "{action:?}");
+        }
+
+        // The broker never sees it.
+        proxy.add(Rule::on(PRODUCE, Action::CutRequest).times(2));
+        producer.produce(&topic, 0, &one).await;
+
+        // The first answer says NOT_LEADER_OR_FOLLOWER (6) in place of what the broker says, which had appended already.
+        let spoil = Arc::new(|_key: i16, version: i16, frame: &mut Vec<u8>| {
+            let before_error_code = produce_error_at(version, frame);
+            frame[before_error_code..before_error_code + 2].copy_from_slice(&6_i16.to_be_bytes());
+        });
+        let end = ends(&cluster.direct_bootstrap(), &topic, "read_committed").await[&0].1;
+        let before = proxy.applied();
+        proxy.add(Rule::on(PRODUCE, Action::ReplaceAnswer(spoil)).once());
+        producer.produce(&topic, 0, &one).await;
+        assert_eq!(proxy.applied(), before + 1);
         let seen = ends(&cluster.direct_bootstrap(), &topic, "read_committed").await[&0].1;
-        assert_eq!(seen, end + 1, "{action:?}");
-        assert_eq!(proxy.applied(), before + 1, "{action:?}");
-        assert!(proxy.requests(PRODUCE) >= requests + 2, "{action:?}");
+        assert_eq!(seen, end + 1, "the retry was a duplicate");
+
+        // An answer by the proxy itself, the correlation id and no body: the client sees it, the broker sees nothing.
+        let plain = Producer::new(&cluster.bootstrap(), &ProducerOptions::default()).await;
+        let itself = Arc::new(|request: &[u8]| Some(request[4..8].to_vec()));
+        proxy.add(Rule::on(PRODUCE, Action::AnswerItself(itself)).once());
+        let end = ends(&cluster.direct_bootstrap(), &topic, "read_committed").await[&0].1;
+        let refused = plain.try_produce(&topic, 0, &one).await;
+        assert!(
+            refused[0].as_ref().is_err_and(|e| e.contains("underflow")),
+            "{refused:?}"
+        );
+        let seen = ends(&cluster.direct_bootstrap(), &topic, "read_committed").await[&0].1;
+        assert_eq!(seen, end);
+
+        for mode in [Mode::Mute, Mode::Refuse] {
+            proxy.set_mode_of_all(mode);
+            let (other, topic) = (producer.clone(), topic.clone());
+            let one = one.clone();
+            let write = async move { other.produce(&topic, 0, &one).await };
+            tokio::pin!(write);
+            let early = tokio::time::timeout(Duration::from_millis(700), &mut write).await;
+            assert!(early.is_err(), "{mode:?}: produced all the same");
+            proxy.set_mode_of_all(Mode::Pass);
+            write.await;
+        }
+        proxy.cut_connections(None);
+        cluster.kill(1);
+        cluster.start_again_on_new_port(1);
+        cluster.wait_ready().await;
+        producer.produce(&topic, 0, &one).await;
+
+        let (pid, directory) = (cluster.pid(1).unwrap(), cluster.directory().to_owned());
+        drop(cluster);
+        assert!(!is_alive(pid), "{pid}");
+        assert!(!directory.exists());
     }
 
-    // The broker never sees it.
-    proxy.add(Rule::on(PRODUCE, Action::CutRequest).times(2));
-    producer.produce(&topic, 0, &one).await;
-
-    // The first answer says NOT_LEADER_OR_FOLLOWER (6) in place of what the broker says, which had appended already.
-    let spoil = Arc::new(|_key: i16, version: i16, frame: &mut Vec<u8>| {
-        let before_error_code = produce_error_at(version, frame);
-        frame[before_error_code..before_error_code + 2].copy_from_slice(&6_i16.to_be_bytes());
-    });
-    let end = ends(&cluster.direct_bootstrap(), &topic, "read_committed").await[&0].1;
-    let before = proxy.applied();
-    proxy.add(Rule::on(PRODUCE, Action::ReplaceAnswer(spoil)).once());
-    producer.produce(&topic, 0, &one).await;
-    assert_eq!(proxy.applied(), before + 1);
-    let seen = ends(&cluster.direct_bootstrap(), &topic, "read_committed").await[&0].1;
-    assert_eq!(seen, end + 1, "the retry was a duplicate");
-
-    // An answer by the proxy itself, the correlation id and no body: the client sees it, the broker sees nothing.
-    let plain = Producer::new(&cluster.bootstrap(), &ProducerOptions::default()).await;
-    let itself = Arc::new(|request: &[u8]| Some(request[4..8].to_vec()));
-    proxy.add(Rule::on(PRODUCE, Action::AnswerItself(itself)).once());
-    let end = ends(&cluster.direct_bootstrap(), &topic, "read_committed").await[&0].1;
-    let refused = plain.try_produce(&topic, 0, &one).await;
-    assert!(
-        refused[0].as_ref().is_err_and(|e| e.contains("underflow")),
-        "{refused:?}"
-    );
-    let seen = ends(&cluster.direct_bootstrap(), &topic, "read_committed").await[&0].1;
-    assert_eq!(seen, end);
-
-    for mode in [Mode::Mute, Mode::Refuse] {
-        proxy.set_mode_of_all(mode);
-        let (other, topic) = (producer.clone(), topic.clone());
-        let one = one.clone();
-        let write = async move { other.produce(&topic, 0, &one).await };
-        tokio::pin!(write);
-        let early = tokio::time::timeout(Duration::from_millis(700), &mut write).await;
-        assert!(early.is_err(), "{mode:?}: produced all the same");
-        proxy.set_mode_of_all(Mode::Pass);
-        write.await;
+    /// Not a test: what [`no_broker_outlives_a_killed_test_process`] runs in a process of its own and kills.
+    #[tokio::test]
+    async fn victim() {
+        let Ok(report) = std::env::var("HARNESS_VICTIM_FILE") else {
+            return;
+        };
+        let cluster = KafkaCluster::start(ClusterOptions::new("victim")).await;
+        std::fs::write(&report, cluster.pid(1).unwrap().to_string()).unwrap();
+        std::future::pending::<()>().await;
     }
-    proxy.cut_connections(None);
-    cluster.kill(1);
-    cluster.start_again_on_new_port(1);
-    cluster.wait_ready().await;
-    producer.produce(&topic, 0, &one).await;
 
-    let (pid, directory) = (cluster.pid(1).unwrap(), cluster.directory().to_owned());
-    drop(cluster);
-    assert!(!is_alive(pid), "{pid}");
-    assert!(!directory.exists());
+    #[tokio::test]
+    async fn no_broker_outlives_a_killed_test_process() {
+        let directory = tempfile::tempdir().unwrap();
+        let report = directory.path().join("pid");
+        let mut victim = Command::new(std::env::current_exe().unwrap())
+            .args(["--exact", "harness::long::victim"])
+            .env("HARNESS_VICTIM_FILE", &report)
+            .stdout(std::process::Stdio::null())
+            .stderr(std::process::Stdio::null())
+            .spawn()
+            .unwrap();
+        let broker: u32 =
+            crate::support::poll_until("victim's broker", Duration::from_secs(120), async || {
+                if let Some(status) = victim.try_wait().unwrap() {
+                    panic!("the victim ended: {status}");
+                }
+                let text = std::fs::read_to_string(&report).map_err(|error| error.to_string())?;
+                text.parse()
+                    .map_err(|error: std::num::ParseIntError| error.to_string())
+            })
+            .await;
+        assert!(is_alive(broker));
+        crate::support::process::kill_and_reap(&mut victim);
+        crate::support::poll_until("the broker's end", Duration::from_secs(60), async || {
+            (!is_alive(broker))
+                .then_some(())
+                .ok_or_else(|| format!("pid {broker} lives"))
+        })
+        .await;
+    }
 }
 
 /// Where the error code of the only partition lies in a Produce answer with one topic: behind correlation id, the
@@ -461,48 +504,6 @@ fn produce_error_at(version: i16, frame: &[u8]) -> usize {
         let name = usize::from(u16::from_be_bytes([frame[8], frame[9]]));
         4 + 4 + 2 + name + 4 + 4
     }
-}
-
-/// Not a test: what [`no_broker_outlives_a_killed_test_process`] runs in a process of its own and kills.
-#[tokio::test]
-async fn victim() {
-    let Ok(report) = std::env::var("HARNESS_VICTIM_FILE") else {
-        return;
-    };
-    let cluster = KafkaCluster::start(ClusterOptions::new("victim")).await;
-    std::fs::write(&report, cluster.pid(1).unwrap().to_string()).unwrap();
-    std::future::pending::<()>().await;
-}
-
-#[tokio::test]
-async fn no_broker_outlives_a_killed_test_process() {
-    let directory = tempfile::tempdir().unwrap();
-    let report = directory.path().join("pid");
-    let mut victim = Command::new(std::env::current_exe().unwrap())
-        .args(["--exact", "harness::victim"])
-        .env("HARNESS_VICTIM_FILE", &report)
-        .stdout(std::process::Stdio::null())
-        .stderr(std::process::Stdio::null())
-        .spawn()
-        .unwrap();
-    let broker: u32 =
-        crate::support::poll_until("victim's broker", Duration::from_secs(120), async || {
-            if let Some(status) = victim.try_wait().unwrap() {
-                panic!("the victim ended: {status}");
-            }
-            let text = std::fs::read_to_string(&report).map_err(|error| error.to_string())?;
-            text.parse()
-                .map_err(|error: std::num::ParseIntError| error.to_string())
-        })
-        .await;
-    assert!(is_alive(broker));
-    crate::support::process::kill_and_reap(&mut victim);
-    crate::support::poll_until("the broker's end", Duration::from_secs(60), async || {
-        (!is_alive(broker))
-            .then_some(())
-            .ok_or_else(|| format!("pid {broker} lives"))
-    })
-    .await;
 }
 
 #[test]

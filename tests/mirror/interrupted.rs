@@ -3,10 +3,10 @@
 
 use std::time::Duration;
 
-use crate::protocol::proxied_pair;
 use crate::support::checker::read_all;
 use crate::support::kafka::unique;
 use crate::support::operate::done;
+use crate::support::pairs::proxied_pair;
 use crate::support::poll_until;
 use crate::support::producer::{Producer, ProducerOptions, records};
 use crate::support::proxy::{Action, Rule};

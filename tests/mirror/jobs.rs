@@ -203,101 +203,107 @@ fn unquoted(word: &str) -> &str {
     word.trim_matches('\'')
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn every_job_has_the_rights_that_check_asks_for_and_is_right_whatever_is_killed_or_frozen() {
-    let _turn = quotas::TURN.lock().await;
-    let authority = Authority::new("jobs");
-    let side = async |name: &str| {
-        let cluster = secure::cluster(name, "SASL_SSL", |options| {
-            let broker = authority.issue("broker", &["127.0.0.1", "localhost"]);
-            with_sasl(with_tls(options, &broker)).with(
-                "authorizer.class.name",
-                "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
-            )
+/// For `tests/run full`: the test starts two secured clusters.
+mod long {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn every_job_has_the_rights_that_check_asks_for_and_is_right_whatever_is_killed_or_frozen()
+     {
+        let _turn = quotas::TURN.lock().await;
+        let authority = Authority::new("jobs");
+        let side = async |name: &str| {
+            let cluster = secure::cluster(name, "SASL_SSL", |options| {
+                let broker = authority.issue("broker", &["127.0.0.1", "localhost"]);
+                with_sasl(with_tls(options, &broker)).with(
+                    "authorizer.class.name",
+                    "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
+                )
+            })
+            .await;
+            add_scram_user(&cluster, "mirror", PASSWORD).await;
+            cluster
+        };
+        let (source, destination) = tokio::join!(side("jobs-source"), side("jobs-destination"));
+        let mut around = Around::new();
+        let topics = around.topics();
+        for topic in &topics {
+            source.create_topic(topic, 1, 1, &[]).await;
+            produce(&source, topic, 0, &records(1, 100)).await;
+        }
+        around.change(&source).await;
+        let names: Vec<&str> = topics.iter().map(String::as_str).collect();
+        let keys = secure::tls(&authority) + &secure::password("SCRAM-SHA-512", &authority);
+        let keys = format!("protocol = \"SASL_SSL\"\n{keys}");
+        let text = secure::secured(&source, &destination, &names, &keys);
+        let text = text.replace(
+            "[mirror.source.security]",
+            &format!(
+                "[mirror.groups]\ninterval = \"200ms\"\ninclude = [\"{id}.*\"]\n\
+                 [mirror.acls]\ninclude = [\"TOPIC;*;*;*;User:{id}.*\"]\n\
+                 [mirror.quotas]\nsync = true\n\n[mirror.source.security]",
+                id = around.id
+            ),
+        );
+        let text = text
+            .replace("interval = \"1s\"", "interval = \"200ms\"")
+            .replacen(
+                "[destination]\n",
+                "[destination]\nrequest_timeout = \"5s\"\n",
+                1,
+            );
+        let one = member(&text, "one", SHORT_SESSION);
+        let mut one = Daemon::start(&one);
+
+        let granted = grant_what_is_asked_for(&one.config_file(), [&source, &destination]).await;
+        eprintln!("{granted:#?}");
+        assert!(granted.values().all(|times| *times == 1), "{granted:#?}");
+        arrives(&source, &destination, &names).await;
+        around.is_there(&destination).await;
+
+        // Whoever has the jobs is killed somewhere in the middle of them.
+        let before = one.log().len();
+        let mut two = Daemon::start(&member(&text, "two", SHORT_SESSION));
+        wait_mirroring(&mut [&mut one, &mut two], TOPICS).await;
+        for round in 0..scaled(6, 60) {
+            around.change(&source).await;
+            let pause = rand::random_range(0..400);
+            sleep(Duration::from_millis(pause)).await;
+            let killed = if round % 2 == 0 { &mut one } else { &mut two };
+            killed.kill();
+            killed.start_again();
+            around.is_there(&destination).await;
+        }
+
+        // And the source does not answer for a while, which each of them says.
+        source.pause(1);
+        let frozen = scaled(Duration::from_secs(8), Duration::from_secs(60));
+        let resumed = Instant::now() + frozen;
+        poll_until("the source is missed", 2 * SOON, async || {
+            let missed = |daemon: &Daemon| daemon.log_lines_with(&["WARN", "side=source"]);
+            let all = [&one, &two].iter().all(|daemon| !missed(daemon).is_empty());
+            let enough = all && Instant::now() >= resumed;
+            enough.then_some(()).ok_or_else(|| "not yet".into())
         })
         .await;
-        add_scram_user(&cluster, "mirror", PASSWORD).await;
-        cluster
-    };
-    let (source, destination) = tokio::join!(side("jobs-source"), side("jobs-destination"));
-    let mut around = Around::new();
-    let topics = around.topics();
-    for topic in &topics {
-        source.create_topic(topic, 1, 1, &[]).await;
-        produce(&source, topic, 0, &records(1, 100)).await;
-    }
-    around.change(&source).await;
-    let names: Vec<&str> = topics.iter().map(String::as_str).collect();
-    let keys = secure::tls(&authority) + &secure::password("SCRAM-SHA-512", &authority);
-    let keys = format!("protocol = \"SASL_SSL\"\n{keys}");
-    let text = secure::secured(&source, &destination, &names, &keys);
-    let text = text.replace(
-        "[mirror.source.security]",
-        &format!(
-            "[mirror.groups]\ninterval = \"200ms\"\ninclude = [\"{id}.*\"]\n\
-             [mirror.acls]\ninclude = [\"TOPIC;*;*;*;User:{id}.*\"]\n\
-             [mirror.quotas]\nsync = true\n\n[mirror.source.security]",
-            id = around.id
-        ),
-    );
-    let text = text
-        .replace("interval = \"1s\"", "interval = \"200ms\"")
-        .replacen(
-            "[destination]\n",
-            "[destination]\nrequest_timeout = \"5s\"\n",
-            1,
-        );
-    let one = member(&text, "one", SHORT_SESSION);
-    let mut one = Daemon::start(&one);
-
-    let granted = grant_what_is_asked_for(&one.config_file(), [&source, &destination]).await;
-    eprintln!("{granted:#?}");
-    assert!(granted.values().all(|times| *times == 1), "{granted:#?}");
-    arrives(&source, &destination, &names).await;
-    around.is_there(&destination).await;
-
-    // Whoever has the jobs is killed somewhere in the middle of them.
-    let before = one.log().len();
-    let mut two = Daemon::start(&member(&text, "two", SHORT_SESSION));
-    wait_mirroring(&mut [&mut one, &mut two], TOPICS).await;
-    for round in 0..scaled(6, 60) {
+        source.resume(1);
         around.change(&source).await;
-        let pause = rand::random_range(0..400);
-        sleep(Duration::from_millis(pause)).await;
-        let killed = if round % 2 == 0 { &mut one } else { &mut two };
-        killed.kill();
-        killed.start_again();
         around.is_there(&destination).await;
+        for (daemon, from) in [(&one, before), (&two, 0)] {
+            let lines = daemon.log().split_off(from);
+            let errors: Vec<_> = lines
+                .iter()
+                .filter(|line| line.contains(" ERROR "))
+                .collect();
+            assert!(errors.is_empty(), "{errors:#?}");
+            let warned = lines.iter().filter(|line| line.contains(" WARN "));
+            eprintln!("{:#?}", warned.collect::<Vec<_>>());
+        }
+        poll_until("no job has anything to say any more", SOON, async || {
+            let shown = done(&mut one, &["describe", "--mirror", "test"]).await;
+            let said = shown.contains("mirror test, ");
+            (!said).then_some(()).ok_or(shown)
+        })
+        .await;
     }
-
-    // And the source does not answer for a while, which each of them says.
-    source.pause(1);
-    let frozen = scaled(Duration::from_secs(8), Duration::from_secs(60));
-    let resumed = Instant::now() + frozen;
-    poll_until("the source is missed", 2 * SOON, async || {
-        let missed = |daemon: &Daemon| daemon.log_lines_with(&["WARN", "side=source"]);
-        let all = [&one, &two].iter().all(|daemon| !missed(daemon).is_empty());
-        let enough = all && Instant::now() >= resumed;
-        enough.then_some(()).ok_or_else(|| "not yet".into())
-    })
-    .await;
-    source.resume(1);
-    around.change(&source).await;
-    around.is_there(&destination).await;
-    for (daemon, from) in [(&one, before), (&two, 0)] {
-        let lines = daemon.log().split_off(from);
-        let errors: Vec<_> = lines
-            .iter()
-            .filter(|line| line.contains(" ERROR "))
-            .collect();
-        assert!(errors.is_empty(), "{errors:#?}");
-        let warned = lines.iter().filter(|line| line.contains(" WARN "));
-        eprintln!("{:#?}", warned.collect::<Vec<_>>());
-    }
-    poll_until("no job has anything to say any more", SOON, async || {
-        let shown = done(&mut one, &["describe", "--mirror", "test"]).await;
-        let said = shown.contains("mirror test, ");
-        (!said).then_some(()).ok_or(shown)
-    })
-    .await;
 }

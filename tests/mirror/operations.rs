@@ -22,58 +22,6 @@ use crate::support::steps::{all_flow, arrives, produce, start};
 const SOON: Duration = Duration::from_secs(60);
 
 #[tokio::test(flavor = "multi_thread")]
-async fn o01_a_restarted_destination_broker_stops_only_its_own_partitions() {
-    const PARTITIONS: i32 = 30;
-    let turn = three_destinations().await;
-    let (source, destination) = (turn.source, turn.destination);
-    let topic = unique("o01");
-    source.create_topic(&topic, PARTITIONS, 1, &[]).await;
-    destination.create_topic(&topic, PARTITIONS, 2, &[]).await;
-    let partitions: Vec<_> = (0..PARTITIONS).map(|p| (topic.clone(), p)).collect();
-    let load = Load::start(&source.bootstrap(), 1000, &partitions);
-    let mut daemon = start(source, destination, &[&topic]);
-    daemon
-        .wait_until("all mirroring", SOON, |status| {
-            count(status, "MIRRORING") == PARTITIONS as usize
-        })
-        .await;
-    let views = destination.partitions(&topic).await.unwrap();
-    let led_by_2: BTreeSet<i32> = views
-        .iter()
-        .filter(|(_, view)| view.leader == Some(2))
-        .map(|(index, _)| *index)
-        .collect();
-    assert!(!led_by_2.is_empty(), "{views:?}");
-    let mut progress = Progress::of(&topic, PARTITIONS);
-    // Whoever waited for it would stand still for longer than a busy machine does by itself.
-    let away = Duration::from_secs(10);
-    let restart = async {
-        tokio::time::sleep(Duration::from_secs(1)).await;
-        destination.stop(2).await;
-        tokio::time::sleep(away).await;
-        destination.start_again(2);
-        destination.wait_ready().await;
-    };
-    tokio::select! {
-        () = restart => {}
-        () = progress.watch(&mut daemon, &load) => {}
-    }
-    for (index, pause) in &progress.longest {
-        if !led_by_2.contains(index) {
-            assert!(
-                *pause < away,
-                "partition {index} is not led by broker 2 ({led_by_2:?}) and stood still for {pause:?}: {progress:?}"
-            );
-        }
-    }
-    all_flow(destination, &topic).await;
-    load.stop().await;
-    arrives(source, destination, &[&topic]).await;
-    let failures = daemon.metric_sum("truemirror_failures_total", &[]).await;
-    assert_eq!(failures, 0.0);
-}
-
-#[tokio::test(flavor = "multi_thread")]
 async fn o02_every_partition_counts_for_itself() {
     let (source, destination) = shared_pair().await;
     let topic = unique("o02");
@@ -346,4 +294,61 @@ async fn mirrored(daemon: &mut Daemon, count: usize, deadline: Duration) {
             .ok_or_else(|| format!("{found} of {count}"))
     })
     .await;
+}
+
+/// For `tests/run full`: a broker of three restarts.
+mod long {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn o01_a_restarted_destination_broker_stops_only_its_own_partitions() {
+        const PARTITIONS: i32 = 30;
+        let turn = three_destinations().await;
+        let (source, destination) = (turn.source, turn.destination);
+        let topic = unique("o01");
+        source.create_topic(&topic, PARTITIONS, 1, &[]).await;
+        destination.create_topic(&topic, PARTITIONS, 2, &[]).await;
+        let partitions: Vec<_> = (0..PARTITIONS).map(|p| (topic.clone(), p)).collect();
+        let load = Load::start(&source.bootstrap(), 1000, &partitions);
+        let mut daemon = start(source, destination, &[&topic]);
+        daemon
+            .wait_until("all mirroring", SOON, |status| {
+                count(status, "MIRRORING") == PARTITIONS as usize
+            })
+            .await;
+        let views = destination.partitions(&topic).await.unwrap();
+        let led_by_2: BTreeSet<i32> = views
+            .iter()
+            .filter(|(_, view)| view.leader == Some(2))
+            .map(|(index, _)| *index)
+            .collect();
+        assert!(!led_by_2.is_empty(), "{views:?}");
+        let mut progress = Progress::of(&topic, PARTITIONS);
+        // Whoever waited for it would stand still for longer than a busy machine does by itself.
+        let away = Duration::from_secs(10);
+        let restart = async {
+            tokio::time::sleep(Duration::from_secs(1)).await;
+            destination.stop(2).await;
+            tokio::time::sleep(away).await;
+            destination.start_again(2);
+            destination.wait_ready().await;
+        };
+        tokio::select! {
+            () = restart => {}
+            () = progress.watch(&mut daemon, &load) => {}
+        }
+        for (index, pause) in &progress.longest {
+            if !led_by_2.contains(index) {
+                assert!(
+                    *pause < away,
+                    "partition {index} is not led by broker 2 ({led_by_2:?}) and stood still for {pause:?}: {progress:?}"
+                );
+            }
+        }
+        all_flow(destination, &topic).await;
+        load.stop().await;
+        arrives(source, destination, &[&topic]).await;
+        let failures = daemon.metric_sum("truemirror_failures_total", &[]).await;
+        assert_eq!(failures, 0.0);
+    }
 }

@@ -26,7 +26,7 @@ const SOON: Duration = Duration::from_secs(60);
 
 /// Two clusters of two brokers each, behind proxies, which a test has for itself. Node 1 is also the controller.
 pub(crate) async fn proxied_pair() -> Turn {
-    static KIND: Kind<2> = Kind::new(2);
+    static KIND: Kind<2> = Kind::new(1);
     let two = |name| {
         let options = ClusterOptions {
             brokers: 2,
@@ -35,22 +35,6 @@ pub(crate) async fn proxied_pair() -> Turn {
         options.proxied().with("replica.lag.time.max.ms", "3000")
     };
     take_turn(&KIND, two("protocol-source"), two("protocol-destination")).await
-}
-
-/// The same without proxies, so that ports can change; brokers close connections that are idle for 3 s.
-async fn plain_pair() -> Turn {
-    static KIND: Kind<2> = Kind::new(1);
-    let idle = ("connections.max.idle.ms", "3000");
-    let source = ClusterOptions {
-        brokers: 2,
-        ..ClusterOptions::new("plain-source")
-    };
-    take_turn(
-        &KIND,
-        source.with(idle.0, idle.1),
-        ClusterOptions::new("plain-destination").with(idle.0, idle.1),
-    )
-    .await
 }
 
 fn start(source: &str, destination: &KafkaCluster, topic: &str, request_timeout: &str) -> Daemon {
@@ -364,120 +348,141 @@ async fn p10_leaders_that_move_all_the_time_are_followed_on_both_sides() {
     assert!(*longest < Duration::from_secs(15), "{progress:?}");
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn p11_connections_that_brokers_close_for_idleness_are_made_again_without_noise() {
-    let turn = plain_pair().await;
-    let (source, destination) = (turn.source, turn.destination);
-    let topic = unique("p11");
-    source.create_topic(&topic, 1, 1, &[]).await;
-    produce(source, &topic, 0, &records(1, 10)).await;
-    let text = config(&source.bootstrap(), &destination.bootstrap(), &[&topic], "").replace(
-        "metadata_refresh_interval = \"1s\"",
-        "metadata_refresh_interval = \"1h\"",
-    );
-    let mut daemon = Daemon::start(&text);
-    wait_mirrored(&mut daemon, &topic, 0, SOON).await;
-    tokio::time::sleep(scaled(Duration::from_secs(10), Duration::from_secs(60))).await;
-    produce(source, &topic, 0, &records(2, 1)).await;
-    arrives(source, destination, &topic).await;
-    assert_never_failed(&mut daemon).await;
-    assert_eq!(daemon.warnings(), Vec::<String>::new());
-}
+/// For `tests/run full`: brokers restart, freeze or close idle connections.
+mod long {
+    use super::*;
 
-#[tokio::test(flavor = "multi_thread")]
-async fn p12_a_cluster_that_accepts_and_never_answers_is_timed_out_shown_and_resumed() {
-    let turn = proxied_pair().await;
-    let (source, destination) = (turn.source, turn.destination);
-    let topic = unique("p12");
-    source.create_topic(&topic, 2, 2, &[]).await;
-    destination.create_topic(&topic, 2, 2, &[]).await;
-    produce(source, &topic, 0, &records(1, 100)).await;
-    let mut daemon = start(
-        &source.bootstrap(),
-        destination,
-        &topic,
-        scaled("5s", "30s"),
-    );
-    arrives(source, destination, &topic).await;
-    let frozen_for = scaled(Duration::from_secs(12), Duration::from_secs(60));
-    for (number, cluster) in [source, destination].into_iter().enumerate() {
-        let begin = Instant::now();
-        for id in cluster.broker_ids() {
-            cluster.pause(id);
-        }
-        if number == 1 {
-            produce(source, &topic, 0, &records(2, 100)).await;
-        }
-        let side = if number == 0 {
-            "truemirror_source_last_contact_seconds"
-        } else {
-            "truemirror_destination_last_contact_seconds"
+    /// The same without proxies, so that ports can change; brokers close connections that are idle for 3 s.
+    async fn plain_pair() -> Turn {
+        static KIND: Kind<2> = Kind::new(1);
+        let idle = ("connections.max.idle.ms", "3000");
+        let source = ClusterOptions {
+            brokers: 2,
+            ..ClusterOptions::new("plain-source")
         };
-        poll_until("silence and lag are shown", SOON, async || {
-            let silence = daemon.metric(side, &[]).await;
-            let labels = [("topic", topic.as_str()), ("partition", "0")];
-            let lag = daemon.metric("truemirror_lag_seconds", &labels).await;
-            (silence > 3.0 && lag > 3.0)
-                .then_some(())
-                .ok_or_else(|| format!("silent for {silence} s, lag {lag} s"))
-        })
-        .await;
-        tokio::time::sleep_until(begin + frozen_for).await;
-        for id in cluster.broker_ids() {
-            cluster.resume(id);
-        }
-        cluster.wait_in_sync(&topic).await;
-        let content = records(3 + number as u64, 100);
-        produce(source, &topic, 1, &content).await;
-        arrives(source, destination, &topic).await;
+        take_turn(
+            &KIND,
+            source.with(idle.0, idle.1),
+            ClusterOptions::new("plain-destination").with(idle.0, idle.1),
+        )
+        .await
     }
-    assert_never_failed(&mut daemon).await;
-}
 
-#[tokio::test(flavor = "multi_thread")]
-async fn p13_when_all_known_addresses_are_dead_the_bootstrap_server_is_asked_again() {
-    let turn = plain_pair().await;
-    let (source, destination) = (turn.source, turn.destination);
-    let topic = unique("p13");
-    source.create_topic(&topic, 1, 1, &[]).await;
-    produce(source, &topic, 0, &records(1, 10)).await;
-    // The name stays and leads to another port: what a load balancer or a changed name record does.
-    let bootstrap = Proxy::start(BTreeMap::from([(1, port_of_broker_1(source))]));
-    let name = format!("localhost:{}", bootstrap.port(1));
-    let mut daemon = start(&name, destination, &topic, "5s");
-    arrives(source, destination, &topic).await;
-    source.kill(2);
-    source.kill(1);
-    source.start_again_on_new_port(1);
-    source.start_again_on_new_port(2);
-    source.wait_ready().await;
-    bootstrap.handle().set_upstream(1, port_of_broker_1(source));
-    produce(source, &topic, 0, &records(2, 10)).await;
-    arrives(source, destination, &topic).await;
-    assert_never_failed(&mut daemon).await;
-}
+    #[tokio::test(flavor = "multi_thread")]
+    async fn p11_connections_that_brokers_close_for_idleness_are_made_again_without_noise() {
+        let turn = plain_pair().await;
+        let (source, destination) = (turn.source, turn.destination);
+        let topic = unique("p11");
+        source.create_topic(&topic, 1, 1, &[]).await;
+        produce(source, &topic, 0, &records(1, 10)).await;
+        let text = config(&source.bootstrap(), &destination.bootstrap(), &[&topic], "").replace(
+            "metadata_refresh_interval = \"1s\"",
+            "metadata_refresh_interval = \"1h\"",
+        );
+        let mut daemon = Daemon::start(&text);
+        wait_mirrored(&mut daemon, &topic, 0, SOON).await;
+        tokio::time::sleep(scaled(Duration::from_secs(10), Duration::from_secs(60))).await;
+        produce(source, &topic, 0, &records(2, 1)).await;
+        arrives(source, destination, &topic).await;
+        assert_never_failed(&mut daemon).await;
+        assert_eq!(daemon.warnings(), Vec::<String>::new());
+    }
 
-fn port_of_broker_1(cluster: &KafkaCluster) -> u16 {
-    let servers = cluster.bootstrap();
-    let first = servers.split(',').next().unwrap();
-    first.rsplit(':').next().unwrap().parse().unwrap()
-}
+    #[tokio::test(flavor = "multi_thread")]
+    async fn p12_a_cluster_that_accepts_and_never_answers_is_timed_out_shown_and_resumed() {
+        let turn = proxied_pair().await;
+        let (source, destination) = (turn.source, turn.destination);
+        let topic = unique("p12");
+        source.create_topic(&topic, 2, 2, &[]).await;
+        destination.create_topic(&topic, 2, 2, &[]).await;
+        produce(source, &topic, 0, &records(1, 100)).await;
+        let mut daemon = start(
+            &source.bootstrap(),
+            destination,
+            &topic,
+            scaled("5s", "30s"),
+        );
+        arrives(source, destination, &topic).await;
+        let frozen_for = scaled(Duration::from_secs(12), Duration::from_secs(60));
+        for (number, cluster) in [source, destination].into_iter().enumerate() {
+            let begin = Instant::now();
+            for id in cluster.broker_ids() {
+                cluster.pause(id);
+            }
+            if number == 1 {
+                produce(source, &topic, 0, &records(2, 100)).await;
+            }
+            let side = if number == 0 {
+                "truemirror_source_last_contact_seconds"
+            } else {
+                "truemirror_destination_last_contact_seconds"
+            };
+            poll_until("silence and lag are shown", SOON, async || {
+                let silence = daemon.metric(side, &[]).await;
+                let labels = [("topic", topic.as_str()), ("partition", "0")];
+                let lag = daemon.metric("truemirror_lag_seconds", &labels).await;
+                (silence > 3.0 && lag > 3.0)
+                    .then_some(())
+                    .ok_or_else(|| format!("silent for {silence} s, lag {lag} s"))
+            })
+            .await;
+            tokio::time::sleep_until(begin + frozen_for).await;
+            for id in cluster.broker_ids() {
+                cluster.resume(id);
+            }
+            cluster.wait_in_sync(&topic).await;
+            let content = records(3 + number as u64, 100);
+            produce(source, &topic, 1, &content).await;
+            arrives(source, destination, &topic).await;
+        }
+        assert_never_failed(&mut daemon).await;
+    }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn p14_a_broker_that_comes_back_on_another_port_is_found_there() {
-    let turn = plain_pair().await;
-    let (source, destination) = (turn.source, turn.destination);
-    let topic = unique("p14");
-    source.create_topic(&topic, 1, 1, &[]).await;
-    source.reassign(&topic, 0, &[2]).await;
-    produce(source, &topic, 0, &records(1, 10)).await;
-    let mut daemon = start(&source.bootstrap(), destination, &topic, "5s");
-    arrives(source, destination, &topic).await;
-    source.kill(2);
-    source.start_again_on_new_port(2);
-    source.wait_ready().await;
-    assert_eq!(source.leader_of(&topic, 0).await, 2);
-    produce(source, &topic, 0, &records(2, 10)).await;
-    arrives(source, destination, &topic).await;
-    assert_never_failed(&mut daemon).await;
+    #[tokio::test(flavor = "multi_thread")]
+    async fn p13_when_all_known_addresses_are_dead_the_bootstrap_server_is_asked_again() {
+        let turn = plain_pair().await;
+        let (source, destination) = (turn.source, turn.destination);
+        let topic = unique("p13");
+        source.create_topic(&topic, 1, 1, &[]).await;
+        produce(source, &topic, 0, &records(1, 10)).await;
+        // The name stays and leads to another port: what a load balancer or a changed name record does.
+        let bootstrap = Proxy::start(BTreeMap::from([(1, port_of_broker_1(source))]));
+        let name = format!("localhost:{}", bootstrap.port(1));
+        let mut daemon = start(&name, destination, &topic, "5s");
+        arrives(source, destination, &topic).await;
+        source.kill(2);
+        source.kill(1);
+        source.start_again_on_new_port(1);
+        source.start_again_on_new_port(2);
+        source.wait_ready().await;
+        bootstrap.handle().set_upstream(1, port_of_broker_1(source));
+        produce(source, &topic, 0, &records(2, 10)).await;
+        arrives(source, destination, &topic).await;
+        assert_never_failed(&mut daemon).await;
+    }
+
+    fn port_of_broker_1(cluster: &KafkaCluster) -> u16 {
+        let servers = cluster.bootstrap();
+        let first = servers.split(',').next().unwrap();
+        first.rsplit(':').next().unwrap().parse().unwrap()
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn p14_a_broker_that_comes_back_on_another_port_is_found_there() {
+        let turn = plain_pair().await;
+        let (source, destination) = (turn.source, turn.destination);
+        let topic = unique("p14");
+        source.create_topic(&topic, 1, 1, &[]).await;
+        source.reassign(&topic, 0, &[2]).await;
+        produce(source, &topic, 0, &records(1, 10)).await;
+        let mut daemon = start(&source.bootstrap(), destination, &topic, "5s");
+        arrives(source, destination, &topic).await;
+        source.kill(2);
+        source.start_again_on_new_port(2);
+        source.wait_ready().await;
+        assert_eq!(source.leader_of(&topic, 0).await, 2);
+        produce(source, &topic, 0, &records(2, 10)).await;
+        arrives(source, destination, &topic).await;
+        assert_never_failed(&mut daemon).await;
+    }
 }

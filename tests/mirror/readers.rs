@@ -106,6 +106,8 @@ fn consumer(cluster: &KafkaCluster, group: &str, isolation: &str) -> BaseConsume
         .set("group.id", group)
         .set("isolation.level", isolation)
         .set("enable.auto.commit", "false")
+        // Each seek waits for the end of the fetch before it.
+        .set("fetch.wait.max.ms", "50")
         .set("enable.partition.eof", "true")
         .set("auto.offset.reset", "error")
         .create()

@@ -205,7 +205,7 @@ async fn both_sides_with_a_login_over_plain_connections() {
     }
 }
 
-/// For `tests/run full`: sessions last a quarter of a minute.
+/// For `tests/run full`: each test starts its own clusters.
 mod long {
     use super::*;
 
@@ -273,6 +273,139 @@ mod long {
             daemon.terminate(SOON).await;
         }
         assert!(endpoint.given() >= 3, "{} tokens", endpoint.given());
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn x03_certificates_and_passwords_that_are_replaced_are_used_at_the_next_connection() {
+        let authority = Authority::new("authority");
+        let broker = authority.issue("broker", &["127.0.0.1"]);
+        let source = cluster("rotated-source", "SASL_SSL", |options| {
+            with_sasl(with_mutual_tls(options, &broker, &authority))
+        })
+        .await;
+        let (_, destination) = shared_pair().await;
+        add_scram_user(&source, "mirror", PASSWORD).await;
+        let topic = unique("rotated");
+        source.create_topic(&topic, 1, 1, &[]).await;
+        let first = authority.issue("first", &[]);
+        let second = authority.issue_until("second", &[], 2080);
+        let [certificate, key] = ["us.crt", "us.key"].map(|name| authority.directory().join(name));
+        let install = |from: &crate::support::security::Identity| {
+            std::fs::copy(&from.cert_file, &certificate).unwrap();
+            std::fs::copy(&from.key_file, &key).unwrap();
+        };
+        install(&first);
+        let secret = secret_file(authority.directory(), PASSWORD);
+        let extra = format!(
+            "[mirror.source.security]\nprotocol = \"SASL_SSL\"\n{}cert_file = {certificate:?}\nkey_file = {key:?}\n\
+             username = \"mirror\"\npassword_file = {secret:?}\n",
+            tls(&authority)
+        );
+        let (from, to) = (source.bootstrap(), destination.bootstrap());
+        let mut daemon = Daemon::start(&config(&from, &to, &[&topic], &extra));
+        let produce = async |seed: u64| {
+            let producer =
+                Producer::new(&source.direct_bootstrap(), &ProducerOptions::default()).await;
+            producer.produce(&topic, 0, &records(seed, 100)).await;
+            wait_for_same_end(&source.direct_bootstrap(), &to, &[&topic], SOON).await;
+        };
+        produce(1).await;
+        let expiry = async |daemon: &mut Daemon| {
+            let metrics = daemon.metrics().await.unwrap();
+            let name = "truemirror_certificate_expiry_timestamp_seconds";
+            crate::support::daemon::series(&metrics, name, &[("use", "source of test")])[0]
+        };
+        let before = expiry(&mut daemon).await;
+
+        // Half of a pair, and a certificate that is cut off: what was there before stays in use.
+        std::fs::write(&certificate, "-----BEGIN CERTIFICATE-----\nMIIB").unwrap();
+        source.kill(1);
+        source.start_again(1);
+        source.wait_ready().await;
+        produce(2).await;
+        poll_until("it is said what stays in use", SOON, async || {
+            let kept = daemon.log_lines_with(&["WARN", "the old content stays in use"]);
+            (kept.len() == 1)
+                .then_some(())
+                .ok_or_else(|| format!("{kept:?}"))
+        })
+        .await;
+
+        // A new pair, and a new password.
+        install(&second);
+        let changed = format!("{PASSWORD}-changed");
+        add_scram_user(&source, "mirror", &changed).await;
+        std::fs::write(&secret, &changed).unwrap();
+        source.kill(1);
+        source.start_again(1);
+        source.wait_ready().await;
+        produce(3).await;
+        assert!(
+            expiry(&mut daemon).await < before,
+            "the second certificate ends earlier"
+        );
+        assert_equal(
+            &source.direct_bootstrap(),
+            &to,
+            &[&topic],
+            &CheckOptions::default(),
+        )
+        .await;
+        daemon.terminate(SOON).await;
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_refused_login_is_tried_again_with_pauses_and_at_once_with_another_password() {
+        let authority = Authority::new("directory");
+        let source = cluster("locked-source", "SASL_PLAINTEXT", with_sasl).await;
+        let (_, destination) = shared_pair().await;
+        add_scram_user(&source, "mirror", PASSWORD).await;
+        let topic = unique("locked");
+        source.create_topic(&topic, 8, 1, &[]).await;
+        let secret = secret_file(authority.directory(), "wrong");
+        let extra = format!(
+            "[mirror.source.security]\nprotocol = \"SASL_PLAINTEXT\"\nusername = \"mirror\"\npassword_file = {secret:?}\n"
+        );
+        let (from, to) = (source.bootstrap(), destination.bootstrap());
+        let begun = Instant::now();
+        let mut daemon = Daemon::start(&config(&from, &to, &[&topic], &extra));
+        let refused = || {
+            source
+                .broker_log(1)
+                .matches("Failed authentication")
+                .count()
+        };
+        poll_until(
+            "five logins were refused",
+            2 * SOON,
+            async || match refused() {
+                5.. => Ok(()),
+                few => Err(format!("{few}")),
+            },
+        )
+        .await;
+        // 2 s or half of it, then twice that, and so on.
+        assert!(
+            begun.elapsed() > Duration::from_secs(15),
+            "{:?}",
+            begun.elapsed()
+        );
+        let said = daemon.warnings();
+        assert_eq!(said.len(), 1, "{said:#?}");
+        std::fs::write(&secret, PASSWORD).unwrap();
+        // With the wrong one it would not be tried again for 16 s at least; a round that looks for topics comes every 5 s.
+        let soon = Duration::from_secs(15);
+        poll_until("the right password lets it in", soon, async || {
+            let said = daemon.log_lines_with(&["INFO", "cluster answers again", "side=source"]);
+            (!said.is_empty()).then_some(()).ok_or_else(String::new)
+        })
+        .await;
+        daemon
+            .wait_until("all are MIRRORING", SOON, |status| {
+                count(status, "MIRRORING") == 8
+            })
+            .await;
+        daemon.terminate(SOON).await;
     }
 }
 
@@ -452,138 +585,6 @@ async fn check(text: &str) -> (Option<i32>, String) {
     std::fs::write(&file, text).unwrap();
     let (code, printed) = operate::check(&file, &["--json"]).await;
     (code, printed.replace("\\\"", "\""))
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn x03_certificates_and_passwords_that_are_replaced_are_used_at_the_next_connection() {
-    let authority = Authority::new("authority");
-    let broker = authority.issue("broker", &["127.0.0.1"]);
-    let source = cluster("rotated-source", "SASL_SSL", |options| {
-        with_sasl(with_mutual_tls(options, &broker, &authority))
-    })
-    .await;
-    let (_, destination) = shared_pair().await;
-    add_scram_user(&source, "mirror", PASSWORD).await;
-    let topic = unique("rotated");
-    source.create_topic(&topic, 1, 1, &[]).await;
-    let first = authority.issue("first", &[]);
-    let second = authority.issue_until("second", &[], 2080);
-    let [certificate, key] = ["us.crt", "us.key"].map(|name| authority.directory().join(name));
-    let install = |from: &crate::support::security::Identity| {
-        std::fs::copy(&from.cert_file, &certificate).unwrap();
-        std::fs::copy(&from.key_file, &key).unwrap();
-    };
-    install(&first);
-    let secret = secret_file(authority.directory(), PASSWORD);
-    let extra = format!(
-        "[mirror.source.security]\nprotocol = \"SASL_SSL\"\n{}cert_file = {certificate:?}\nkey_file = {key:?}\n\
-         username = \"mirror\"\npassword_file = {secret:?}\n",
-        tls(&authority)
-    );
-    let (from, to) = (source.bootstrap(), destination.bootstrap());
-    let mut daemon = Daemon::start(&config(&from, &to, &[&topic], &extra));
-    let produce = async |seed: u64| {
-        let producer = Producer::new(&source.direct_bootstrap(), &ProducerOptions::default()).await;
-        producer.produce(&topic, 0, &records(seed, 100)).await;
-        wait_for_same_end(&source.direct_bootstrap(), &to, &[&topic], SOON).await;
-    };
-    produce(1).await;
-    let expiry = async |daemon: &mut Daemon| {
-        let metrics = daemon.metrics().await.unwrap();
-        let name = "truemirror_certificate_expiry_timestamp_seconds";
-        crate::support::daemon::series(&metrics, name, &[("use", "source of test")])[0]
-    };
-    let before = expiry(&mut daemon).await;
-
-    // Half of a pair, and a certificate that is cut off: what was there before stays in use.
-    std::fs::write(&certificate, "-----BEGIN CERTIFICATE-----\nMIIB").unwrap();
-    source.kill(1);
-    source.start_again(1);
-    source.wait_ready().await;
-    produce(2).await;
-    poll_until("it is said what stays in use", SOON, async || {
-        let kept = daemon.log_lines_with(&["WARN", "the old content stays in use"]);
-        (kept.len() == 1)
-            .then_some(())
-            .ok_or_else(|| format!("{kept:?}"))
-    })
-    .await;
-
-    // A new pair, and a new password.
-    install(&second);
-    let changed = format!("{PASSWORD}-changed");
-    add_scram_user(&source, "mirror", &changed).await;
-    std::fs::write(&secret, &changed).unwrap();
-    source.kill(1);
-    source.start_again(1);
-    source.wait_ready().await;
-    produce(3).await;
-    assert!(
-        expiry(&mut daemon).await < before,
-        "the second certificate ends earlier"
-    );
-    assert_equal(
-        &source.direct_bootstrap(),
-        &to,
-        &[&topic],
-        &CheckOptions::default(),
-    )
-    .await;
-    daemon.terminate(SOON).await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn a_refused_login_is_tried_again_with_pauses_and_at_once_with_another_password() {
-    let authority = Authority::new("directory");
-    let source = cluster("locked-source", "SASL_PLAINTEXT", with_sasl).await;
-    let (_, destination) = shared_pair().await;
-    add_scram_user(&source, "mirror", PASSWORD).await;
-    let topic = unique("locked");
-    source.create_topic(&topic, 8, 1, &[]).await;
-    let secret = secret_file(authority.directory(), "wrong");
-    let extra = format!(
-        "[mirror.source.security]\nprotocol = \"SASL_PLAINTEXT\"\nusername = \"mirror\"\npassword_file = {secret:?}\n"
-    );
-    let (from, to) = (source.bootstrap(), destination.bootstrap());
-    let begun = Instant::now();
-    let mut daemon = Daemon::start(&config(&from, &to, &[&topic], &extra));
-    let refused = || {
-        source
-            .broker_log(1)
-            .matches("Failed authentication")
-            .count()
-    };
-    poll_until(
-        "five logins were refused",
-        2 * SOON,
-        async || match refused() {
-            5.. => Ok(()),
-            few => Err(format!("{few}")),
-        },
-    )
-    .await;
-    // 2 s or half of it, then twice that, and so on.
-    assert!(
-        begun.elapsed() > Duration::from_secs(15),
-        "{:?}",
-        begun.elapsed()
-    );
-    let said = daemon.warnings();
-    assert_eq!(said.len(), 1, "{said:#?}");
-    std::fs::write(&secret, PASSWORD).unwrap();
-    // With the wrong one it would not be tried again for 16 s at least; a round that looks for topics comes every 5 s.
-    let soon = Duration::from_secs(15);
-    poll_until("the right password lets it in", soon, async || {
-        let said = daemon.log_lines_with(&["INFO", "cluster answers again", "side=source"]);
-        (!said.is_empty()).then_some(()).ok_or_else(String::new)
-    })
-    .await;
-    daemon
-        .wait_until("all are MIRRORING", SOON, |status| {
-            count(status, "MIRRORING") == 8
-        })
-        .await;
-    daemon.terminate(SOON).await;
 }
 
 /// The words of a command against a daemon, with its exit code.

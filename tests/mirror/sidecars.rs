@@ -171,63 +171,6 @@ async fn a_sidecar_frozen_before_a_stop_and_continued_after_it_appends_nothing()
     assert_eq!(all_ends(destination, &topic).await, stopped);
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn d46_an_owner_that_was_frozen_beyond_its_session_doubles_nothing_when_it_goes_on() {
-    let (source, destination) = shared_pair().await;
-    let topic = unique("d46");
-    source.create_topic(&topic, PARTITIONS, 1, &[]).await;
-    let load = load(source, &topic);
-    let mut one = sidecar(source, destination, &topic, "one");
-    let mut other = sidecar(source, destination, &topic, "other");
-    let frozen_for = scaled(Duration::from_secs(10), Duration::from_secs(40));
-    for round in 0..scaled(2, 6) {
-        wait_shared(&mut [(&mut one, 6), (&mut other, 6)]).await;
-        all_flow(destination, &topic).await;
-        let (frozen, awake) = if round % 2 == 0 {
-            (&mut one, &mut other)
-        } else {
-            (&mut other, &mut one)
-        };
-        let pid = frozen.pid().unwrap();
-        signal(pid, "STOP");
-        let since = Instant::now();
-        wait_shared(&mut [(awake, 12)]).await;
-        all_flow(destination, &topic).await;
-        // States are written of which the frozen one, that coordinated half of them, knows nothing.
-        done(awake, &["pause", "--mirror", "test", "--topics", &topic]).await;
-        wait_described(awake, "PAUSED").await;
-        done(awake, &["resume", "--mirror", "test", "--topics", &topic]).await;
-        wait_described(awake, "MIRRORING").await;
-        all_flow(destination, &topic).await;
-        sleep_until(since + frozen_for).await;
-        signal(pid, "CONT");
-    }
-    wait_shared(&mut [(&mut one, 6), (&mut other, 6)]).await;
-    all_flow(destination, &topic).await;
-    load.stop().await.assert_nothing_failed();
-    let (from, to) = (source.bootstrap(), destination.bootstrap());
-    wait_for_same_end(&from, &to, &[&topic], SOON).await;
-    assert_equal(&from, &to, &[&topic], &CheckOptions::default()).await;
-    for daemon in [&mut one, &mut other] {
-        let failed = daemon.log_lines_with(&["partition FAILED"]);
-        assert!(failed.is_empty(), "{failed:#?}");
-        let text = daemon.metrics().await.unwrap();
-        let refused = text
-            .lines()
-            .filter(|line| line.starts_with("truemirror_append_errors_total"));
-        eprintln!(
-            "appends that were refused or lost: {:#?}",
-            refused.collect::<Vec<_>>()
-        );
-    }
-    let state = state_topic(&[&topic]);
-    let writes = tokio::task::spawn_blocking(move || assert_one_story(&to, &state));
-    let writes = writes.await.unwrap();
-    eprintln!("{writes} states written, each on top of the one before");
-    // Of each partition in each round: PAUSED and MIRRORING at least.
-    assert!(writes >= 2 * 2 * PARTITIONS as usize, "{writes}");
-}
-
 /// Waits until each of them has said once per id that the state topic was deleted, and everybody has the states again.
 async fn wait_restored(sidecars: &mut [&mut Daemon], deletions: usize) {
     poll_until("the states are written anew", SOON, async || {
@@ -318,4 +261,66 @@ async fn a_second_process_with_the_same_member_id_ends_and_the_first_goes_on() {
     first.kill();
     second.start_again();
     wait_mirrored(&mut second, &topic, 0, SOON).await;
+}
+
+/// For `tests/run full`: several sessions must end.
+mod long {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn d46_an_owner_that_was_frozen_beyond_its_session_doubles_nothing_when_it_goes_on() {
+        let (source, destination) = shared_pair().await;
+        let topic = unique("d46");
+        source.create_topic(&topic, PARTITIONS, 1, &[]).await;
+        let load = load(source, &topic);
+        let mut one = sidecar(source, destination, &topic, "one");
+        let mut other = sidecar(source, destination, &topic, "other");
+        let frozen_for = scaled(Duration::from_secs(10), Duration::from_secs(40));
+        for round in 0..scaled(2, 6) {
+            wait_shared(&mut [(&mut one, 6), (&mut other, 6)]).await;
+            all_flow(destination, &topic).await;
+            let (frozen, awake) = if round % 2 == 0 {
+                (&mut one, &mut other)
+            } else {
+                (&mut other, &mut one)
+            };
+            let pid = frozen.pid().unwrap();
+            signal(pid, "STOP");
+            let since = Instant::now();
+            wait_shared(&mut [(awake, 12)]).await;
+            all_flow(destination, &topic).await;
+            // States are written of which the frozen one, that coordinated half of them, knows nothing.
+            done(awake, &["pause", "--mirror", "test", "--topics", &topic]).await;
+            wait_described(awake, "PAUSED").await;
+            done(awake, &["resume", "--mirror", "test", "--topics", &topic]).await;
+            wait_described(awake, "MIRRORING").await;
+            all_flow(destination, &topic).await;
+            sleep_until(since + frozen_for).await;
+            signal(pid, "CONT");
+        }
+        wait_shared(&mut [(&mut one, 6), (&mut other, 6)]).await;
+        all_flow(destination, &topic).await;
+        load.stop().await.assert_nothing_failed();
+        let (from, to) = (source.bootstrap(), destination.bootstrap());
+        wait_for_same_end(&from, &to, &[&topic], SOON).await;
+        assert_equal(&from, &to, &[&topic], &CheckOptions::default()).await;
+        for daemon in [&mut one, &mut other] {
+            let failed = daemon.log_lines_with(&["partition FAILED"]);
+            assert!(failed.is_empty(), "{failed:#?}");
+            let text = daemon.metrics().await.unwrap();
+            let refused = text
+                .lines()
+                .filter(|line| line.starts_with("truemirror_append_errors_total"));
+            eprintln!(
+                "appends that were refused or lost: {:#?}",
+                refused.collect::<Vec<_>>()
+            );
+        }
+        let state = state_topic(&[&topic]);
+        let writes = tokio::task::spawn_blocking(move || assert_one_story(&to, &state));
+        let writes = writes.await.unwrap();
+        eprintln!("{writes} states written, each on top of the one before");
+        // Of each partition in each round: PAUSED and MIRRORING at least.
+        assert!(writes >= 2 * 2 * PARTITIONS as usize, "{writes}");
+    }
 }

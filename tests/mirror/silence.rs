@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use crate::protocol::proxied_pair;
 use crate::support::kafka::unique;
+use crate::support::pairs::proxied_pair;
 use crate::support::producer::records;
 use crate::support::proxy::{Action, Rule};
 use crate::support::raw::{FETCH, on_fetch_answer};

@@ -772,72 +772,6 @@ async fn s12_attempts_are_counted_over_restarts_until_they_are_used_up() {
     wait_attempt(&mut daemon, &topic, well, |_, _| true).await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn a_source_that_is_away_for_a_while_fails_nothing() {
-    const PARTITIONS: i32 = 4;
-    let turn = proxied_pair().await;
-    let (source, destination) = (turn.source, turn.destination);
-    let topics = [unique("away-one"), unique("away-other")];
-    let names: Vec<&str> = topics.iter().map(String::as_str).collect();
-    for topic in &names {
-        source.create_topic(topic, PARTITIONS, 1, &[]).await;
-    }
-    let all: Vec<(String, i32)> = topics
-        .iter()
-        .flat_map(|topic| (0..PARTITIONS).map(move |p| (topic.clone(), p)))
-        .collect();
-    let load = Load::start(&source.direct_bootstrap(), 200, &all);
-    let mut daemon = start(source, destination, &names);
-    for (topic, partition) in &all {
-        wait_in(&mut daemon, topic, *partition, "MIRRORING").await;
-    }
-    let warned = daemon.warnings().len();
-    let gone = Instant::now();
-    source.proxy().set_mode_of_all(Mode::Refuse);
-    daemon
-        .wait_until("it is noticed", SOON, |status| {
-            status["mirrors"][0]["source"]["reachable"] == false
-        })
-        .await;
-    tokio::time::sleep_until(gone + scaled(Duration::from_secs(20), Duration::from_secs(600)))
-        .await;
-    let status = daemon.status().await.unwrap();
-    let failed: Vec<_> = partitions(&status)
-        .iter()
-        .filter(|one| one["state"] == "FAILED")
-        .collect();
-    assert!(failed.is_empty(), "{failed:#?}");
-    let mut before = Vec::new();
-    for topic in &names {
-        before.push(all_ends(destination, topic).await);
-    }
-    let back = Instant::now();
-    source.proxy().set_mode_of_all(Mode::Pass);
-    poll_until("all flow", SOON, async || {
-        for (topic, before) in names.iter().zip(&before) {
-            let now = all_ends(destination, topic).await;
-            let still: Vec<_> = before.iter().filter(|(p, end)| now[p] <= **end).collect();
-            if !still.is_empty() {
-                return Err(format!("{topic} not in {still:?}"));
-            }
-        }
-        Ok(())
-    })
-    .await;
-    let took = back.elapsed();
-    eprintln!("all partitions flow {took:?} after the source's return");
-    assert!(took < Duration::from_secs(30), "{took:?}");
-    load.stop().await;
-    arrives(source, destination, &names).await;
-    let warnings = daemon.warnings().split_off(warned);
-    assert!(
-        matches!(&*warnings, [one] if one.contains("cannot be reached")),
-        "{warnings:#?}"
-    );
-    let failures = daemon.metric_sum("truemirror_failures_total", &[]).await;
-    assert_eq!(failures, 0.0);
-}
-
 /// Makes null of the first array of an answer, which stands behind the throttle time.
 fn null_array<R>(empty: fn(&mut R)) -> Replace
 where
@@ -931,69 +865,6 @@ async fn partitions_that_are_stopped_together_write_their_fences_together() {
     assert!(ends.values().all(|end| *end == 4), "one each: {ends:?}");
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn a_stop_without_the_right_to_write_markers_ends_after_a_wait_and_says_so() {
-    let (source, _) = shared_pair().await;
-    // The broker itself loses the right to speak to its controller, too: it must not be taken for dead for that.
-    let authorizer = "org.apache.kafka.metadata.authorizer.StandardAuthorizer";
-    let options = ClusterOptions::new("unfenced")
-        .with("authorizer.class.name", authorizer)
-        .with("super.users", "User:nobody")
-        .with("allow.everyone.if.no.acl.found", "true")
-        .with("broker.session.timeout.ms", "600000");
-    let destination = KafkaCluster::start(options).await;
-    let topic = unique("unfenced");
-    source.create_topic(&topic, 1, 1, &[]).await;
-    produce(source, &topic, 0, &records(1, 10)).await;
-    let mut daemon = start(source, &destination, &[&topic]);
-    wait_mirrored(&mut daemon, &topic, 0, SOON).await;
-    // Kafka's codes: cluster 4, literal 3, deny 2; Alter 7, ClusterAction 9: either of them allows markers.
-    let denied = [7, 9].map(|operation| {
-        AclCreation::default()
-            .with_resource_type(4)
-            .with_resource_name(StrBytes::from_static_str("kafka-cluster"))
-            .with_resource_pattern_type(3)
-            .with_principal(StrBytes::from_static_str("User:ANONYMOUS"))
-            .with_host(StrBytes::from_static_str("*"))
-            .with_operation(operation)
-            .with_permission_type(2)
-    });
-    let request = CreateAclsRequest::default().with_creations(denied.to_vec());
-    let answer = destination.admin(3, &request).await;
-    assert!(
-        answer.results.iter().all(|result| result.error_code == 0),
-        "{answer:?}"
-    );
-    let rules = DescribeAclsRequest::default()
-        .with_resource_type_filter(4)
-        .with_resource_name_filter(None)
-        .with_pattern_type_filter(1)
-        .with_principal_filter(None)
-        .with_host_filter(None)
-        .with_operation(1)
-        .with_permission_type(1);
-    poll_until("the broker knows the rules", SOON, async || {
-        let answer = destination.admin(3, &rules).await;
-        // Where there are rules, nobody may do what none of them allows: not even (31) look at them.
-        let known = answer.error_code == 31 || !answer.resources.is_empty();
-        known.then_some(()).ok_or_else(|| format!("{answer:?}"))
-    })
-    .await;
-    let took = stop_and_time(&mut daemon, &topic, 1).await;
-    eprintln!("stopped without a fence after {took:?}");
-    // The session, which is 10 s by default, and what may be on its way then.
-    assert!(took >= Duration::from_millis(10_500), "{took:?}");
-    let said = daemon.log_lines_with(&["WARN", "stopping without a fence", "fenced=false"]);
-    assert_eq!(said.len(), 1, "{said:#?}");
-    let said = daemon.log_lines_with(&[" stopped ", "fenced=false", "end_offset=10"]);
-    assert_eq!(said.len(), 1, "{said:#?}");
-    assert_eq!(end_of(&destination, &topic).await, 10);
-    produce(&destination, &topic, 0, &records(2, 1)).await;
-    assert_eq!(end_of(&destination, &topic).await, 11);
-    let status = daemon.status().await.unwrap();
-    assert_eq!(reason(&status, &topic, 0), "");
-}
-
 /// A batch of a producer with this id, epoch 0 and sequences from 0.
 fn batch_of(producer_id: i64, values: &[&str]) -> Vec<u8> {
     let records: Vec<Record> = (0..)
@@ -1081,4 +952,138 @@ async fn d11_producers_of_the_destination_may_have_the_ids_of_the_sources() {
         .filter(|line| line.contains("after the failover"))
         .collect();
     assert_eq!(seen.len(), 2, "{seen:#?}");
+}
+
+/// For `tests/run full`: a long outage, and a cluster for a single test.
+mod long {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_source_that_is_away_for_a_while_fails_nothing() {
+        const PARTITIONS: i32 = 4;
+        let turn = proxied_pair().await;
+        let (source, destination) = (turn.source, turn.destination);
+        let topics = [unique("away-one"), unique("away-other")];
+        let names: Vec<&str> = topics.iter().map(String::as_str).collect();
+        for topic in &names {
+            source.create_topic(topic, PARTITIONS, 1, &[]).await;
+        }
+        let all: Vec<(String, i32)> = topics
+            .iter()
+            .flat_map(|topic| (0..PARTITIONS).map(move |p| (topic.clone(), p)))
+            .collect();
+        let load = Load::start(&source.direct_bootstrap(), 200, &all);
+        let mut daemon = start(source, destination, &names);
+        for (topic, partition) in &all {
+            wait_in(&mut daemon, topic, *partition, "MIRRORING").await;
+        }
+        let warned = daemon.warnings().len();
+        let gone = Instant::now();
+        source.proxy().set_mode_of_all(Mode::Refuse);
+        daemon
+            .wait_until("it is noticed", SOON, |status| {
+                status["mirrors"][0]["source"]["reachable"] == false
+            })
+            .await;
+        tokio::time::sleep_until(gone + scaled(Duration::from_secs(20), Duration::from_secs(600)))
+            .await;
+        let status = daemon.status().await.unwrap();
+        let failed: Vec<_> = partitions(&status)
+            .iter()
+            .filter(|one| one["state"] == "FAILED")
+            .collect();
+        assert!(failed.is_empty(), "{failed:#?}");
+        let mut before = Vec::new();
+        for topic in &names {
+            before.push(all_ends(destination, topic).await);
+        }
+        let back = Instant::now();
+        source.proxy().set_mode_of_all(Mode::Pass);
+        poll_until("all flow", SOON, async || {
+            for (topic, before) in names.iter().zip(&before) {
+                let now = all_ends(destination, topic).await;
+                let still: Vec<_> = before.iter().filter(|(p, end)| now[p] <= **end).collect();
+                if !still.is_empty() {
+                    return Err(format!("{topic} not in {still:?}"));
+                }
+            }
+            Ok(())
+        })
+        .await;
+        let took = back.elapsed();
+        eprintln!("all partitions flow {took:?} after the source's return");
+        assert!(took < Duration::from_secs(30), "{took:?}");
+        load.stop().await;
+        arrives(source, destination, &names).await;
+        let warnings = daemon.warnings().split_off(warned);
+        assert!(
+            matches!(&*warnings, [one] if one.contains("cannot be reached")),
+            "{warnings:#?}"
+        );
+        let failures = daemon.metric_sum("truemirror_failures_total", &[]).await;
+        assert_eq!(failures, 0.0);
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_stop_without_the_right_to_write_markers_ends_after_a_wait_and_says_so() {
+        let (source, _) = shared_pair().await;
+        // The broker itself loses the right to speak to its controller, too: it must not be taken for dead for that.
+        let authorizer = "org.apache.kafka.metadata.authorizer.StandardAuthorizer";
+        let options = ClusterOptions::new("unfenced")
+            .with("authorizer.class.name", authorizer)
+            .with("super.users", "User:nobody")
+            .with("allow.everyone.if.no.acl.found", "true")
+            .with("broker.session.timeout.ms", "600000");
+        let destination = KafkaCluster::start(options).await;
+        let topic = unique("unfenced");
+        source.create_topic(&topic, 1, 1, &[]).await;
+        produce(source, &topic, 0, &records(1, 10)).await;
+        let mut daemon = start(source, &destination, &[&topic]);
+        wait_mirrored(&mut daemon, &topic, 0, SOON).await;
+        // Kafka's codes: cluster 4, literal 3, deny 2; Alter 7, ClusterAction 9: either of them allows markers.
+        let denied = [7, 9].map(|operation| {
+            AclCreation::default()
+                .with_resource_type(4)
+                .with_resource_name(StrBytes::from_static_str("kafka-cluster"))
+                .with_resource_pattern_type(3)
+                .with_principal(StrBytes::from_static_str("User:ANONYMOUS"))
+                .with_host(StrBytes::from_static_str("*"))
+                .with_operation(operation)
+                .with_permission_type(2)
+        });
+        let request = CreateAclsRequest::default().with_creations(denied.to_vec());
+        let answer = destination.admin(3, &request).await;
+        assert!(
+            answer.results.iter().all(|result| result.error_code == 0),
+            "{answer:?}"
+        );
+        let rules = DescribeAclsRequest::default()
+            .with_resource_type_filter(4)
+            .with_resource_name_filter(None)
+            .with_pattern_type_filter(1)
+            .with_principal_filter(None)
+            .with_host_filter(None)
+            .with_operation(1)
+            .with_permission_type(1);
+        poll_until("the broker knows the rules", SOON, async || {
+            let answer = destination.admin(3, &rules).await;
+            // Where there are rules, nobody may do what none of them allows: not even (31) look at them.
+            let known = answer.error_code == 31 || !answer.resources.is_empty();
+            known.then_some(()).ok_or_else(|| format!("{answer:?}"))
+        })
+        .await;
+        let took = stop_and_time(&mut daemon, &topic, 1).await;
+        eprintln!("stopped without a fence after {took:?}");
+        // The session, which is 10 s by default, and what may be on its way then.
+        assert!(took >= Duration::from_millis(10_500), "{took:?}");
+        let said = daemon.log_lines_with(&["WARN", "stopping without a fence", "fenced=false"]);
+        assert_eq!(said.len(), 1, "{said:#?}");
+        let said = daemon.log_lines_with(&[" stopped ", "fenced=false", "end_offset=10"]);
+        assert_eq!(said.len(), 1, "{said:#?}");
+        assert_eq!(end_of(&destination, &topic).await, 10);
+        produce(&destination, &topic, 0, &records(2, 1)).await;
+        assert_eq!(end_of(&destination, &topic).await, 11);
+        let status = daemon.status().await.unwrap();
+        assert_eq!(reason(&status, &topic, 0), "");
+    }
 }
