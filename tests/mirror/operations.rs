@@ -64,10 +64,9 @@ async fn o03_what_is_no_longer_mirrored_has_no_series() {
     source.delete_topic(&removed).await;
     wait_failed(&mut daemon, &removed, 0, &["deleted", "kept"], SOON).await;
     let labels = [("topic", removed.as_str())];
-    assert_eq!(
-        daemon.metric("truemirror_partition_state", &labels).await,
-        7.0
-    );
+    daemon
+        .wait_metric("truemirror_partition_state", &labels, 7.0)
+        .await;
     assert_eq!(ends_of(destination, &removed).await, (0, 10));
     // Out of the configuration: nothing of it is left.
     daemon.terminate(SOON).await;
@@ -110,8 +109,10 @@ async fn o05_an_open_transaction_is_undecided_and_no_lag() {
     assert_eq!(shown["undecided_records"], 101);
     let labels = [("topic", topic.as_str())];
     let undecided = "truemirror_undecided_records";
-    assert_eq!(daemon.metric("truemirror_lag_records", &labels).await, 0.0);
-    assert_eq!(daemon.metric(undecided, &labels).await, 101.0);
+    daemon
+        .wait_metric("truemirror_lag_records", &labels, 0.0)
+        .await;
+    daemon.wait_metric(undecided, &labels, 101.0).await;
     assert_eq!(ends_of(destination, &topic).await, (0, 10));
     open.commit().await;
     daemon

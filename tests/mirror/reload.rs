@@ -87,7 +87,7 @@ async fn mirrors_come_change_and_go_while_the_others_work_on() {
     wait_has(&mut daemon, "test", Some(&[&kept])).await;
     let reloaded = "truemirror_config_last_reload_successful";
     let at = "truemirror_config_last_reload_success_timestamp_seconds";
-    assert_eq!(daemon.metric(reloaded, &[]).await, 1.0);
+    daemon.wait_metric(reloaded, &[], 1.0).await;
     let started = daemon.metric(at, &[]).await;
     assert!(started > 1_700_000_000.0, "{started}");
 
@@ -152,7 +152,7 @@ async fn a_configuration_with_faults_changes_nothing_and_what_needs_a_restart_is
     hang_up(&daemon);
     wait_said(&daemon, &["ERROR", "not reloaded", "found -1"]).await;
     wait_said(&daemon, &["ERROR", "not reloaded", "mirror.retry.mx"]).await;
-    assert_eq!(daemon.metric(reloaded, &[]).await, 0.0);
+    daemon.wait_metric(reloaded, &[], 0.0).await;
     fs::remove_file(daemon.config_file()).unwrap();
     hang_up(&daemon);
     wait_said(&daemon, &["ERROR", "not reloaded", "No such file"]).await;
@@ -165,7 +165,7 @@ async fn a_configuration_with_faults_changes_nothing_and_what_needs_a_restart_is
     hang_up(&daemon);
     wait_said(&daemon, &["ERROR", "second", "the same cluster"]).await;
     wait_has(&mut daemon, "second", None).await;
-    assert_eq!(daemon.metric(reloaded, &[]).await, 1.0);
+    daemon.wait_metric(reloaded, &[], 1.0).await;
 
     write(
         &daemon,

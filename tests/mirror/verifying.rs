@@ -45,8 +45,9 @@ async fn a_copied_record_that_is_another_than_the_sources_is_found() {
         })
         .await;
     let labels = [("topic", &*topic)];
-    let offset = daemon.metric("truemirror_verified_offset", &labels).await;
-    assert_eq!(offset, 2_500.0);
+    daemon
+        .wait_metric("truemirror_verified_offset", &labels, 2_500.0)
+        .await;
 
     // While it is copied the source shows another record than it has.
     end(&mut daemon).await;

@@ -291,6 +291,17 @@ impl Daemon {
         }
     }
 
+    /// Waits until the only series that fits has this value. Gauges are renewed later than the status and the log.
+    pub async fn wait_metric(&mut self, name: &str, labels: &[(&str, &str)], wanted: f64) {
+        poll_until(&format!("{name} is {wanted}"), super::HANG, async || {
+            let found = series(&self.metrics().await?, name, labels);
+            (found == [wanted])
+                .then_some(())
+                .ok_or_else(|| format!("{found:?}"))
+        })
+        .await;
+    }
+
     /// The sum of all series that fit, 0 when there are none.
     pub async fn metric_sum(&mut self, name: &str, labels: &[(&str, &str)]) -> f64 {
         let text = self.metrics().await.unwrap();
