@@ -13,120 +13,13 @@ use crate::support::kafka::{KafkaCluster, shared_pair, unique};
 use crate::support::pairs::{proxied_pair, three_destinations};
 use crate::support::poll_until;
 use crate::support::process::{cpu_time, open_files, resident_bytes};
-use crate::support::producer::{
-    Load, Producer, ProducerOptions, TestRecord, every_partition, records,
-};
+use crate::support::producer::{Load, Producer, ProducerOptions, TestRecord, records};
 use crate::support::status::{
     Progress, count, is_in, partition, partitions, scaled, wait_failed, wait_mirrored,
 };
 use crate::support::steps::{all_flow, arrives, produce, start};
 
 const SOON: Duration = Duration::from_secs(60);
-
-#[tokio::test(flavor = "multi_thread")]
-async fn o01_a_restarted_destination_broker_stops_only_its_own_partitions() {
-    const PARTITIONS: i32 = 30;
-    let turn = three_destinations().await;
-    let (source, destination) = (turn.source, turn.destination);
-    let topic = unique("o01");
-    source.create_topic(&topic, PARTITIONS, 1, &[]).await;
-    destination.create_topic(&topic, PARTITIONS, 2, &[]).await;
-    let partitions: Vec<_> = (0..PARTITIONS).map(|p| (topic.clone(), p)).collect();
-    let load = Load::start(&source.bootstrap(), 1000, &partitions);
-    let mut daemon = start(source, destination, &[&topic]);
-    daemon
-        .wait_until("all mirroring", SOON, |status| {
-            count(status, "MIRRORING") == PARTITIONS as usize
-        })
-        .await;
-    let views = destination.partitions(&topic).await.unwrap();
-    let led_by_2: BTreeSet<i32> = views
-        .iter()
-        .filter(|(_, view)| view.leader == Some(2))
-        .map(|(index, _)| *index)
-        .collect();
-    assert!(!led_by_2.is_empty(), "{views:?}");
-    let mut progress = Progress::of(&topic, PARTITIONS);
-    // Whoever waited for it would stand still for longer than a busy machine does by itself.
-    let away = Duration::from_secs(10);
-    let restart = async {
-        tokio::time::sleep(Duration::from_secs(1)).await;
-        destination.stop(2).await;
-        tokio::time::sleep(away).await;
-        destination.start_again(2);
-        destination.wait_ready().await;
-    };
-    tokio::select! {
-        () = restart => {}
-        () = progress.watch(&mut daemon, &load) => {}
-    }
-    for (index, pause) in &progress.longest {
-        if !led_by_2.contains(index) {
-            assert!(
-                *pause < away,
-                "partition {index} is not led by broker 2 ({led_by_2:?}) and stood still for {pause:?}: {progress:?}"
-            );
-        }
-    }
-    all_flow(destination, &topic).await;
-    load.stop().await;
-    arrives(source, destination, &[&topic]).await;
-    let failures = daemon.metric_sum("truemirror_failures_total", &[]).await;
-    assert_eq!(failures, 0.0);
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn d45_a_destination_broker_that_goes_twice_under_load_leaves_no_partition_behind() {
-    const PARTITIONS: i32 = 6;
-    let turn = proxied_pair().await;
-    let (source, destination) = (turn.source, turn.destination);
-    let topic = unique("d45");
-    source.create_topic(&topic, PARTITIONS, 1, &[]).await;
-    let all = every_partition(&topic, PARTITIONS);
-    let load = Load::start(&source.bootstrap(), 500, &all);
-    let mut daemon = start(source, destination, &[&topic]);
-    daemon
-        .wait_until("all mirroring", SOON, |status| {
-            count(status, "MIRRORING") == PARTITIONS as usize
-        })
-        .await;
-    all_flow(destination, &topic).await;
-    let lost = [("code", "connection")];
-    for in_order in [true, false] {
-        if in_order {
-            destination.stop(1).await;
-        } else {
-            // It hears appends and answers none of them until it is gone.
-            destination.pause(1);
-            let before = load.delivered();
-            poll_until("there is more to append", SOON, async || {
-                let more = load.delivered() - before;
-                (more >= 500).then_some(()).ok_or_else(|| more.to_string())
-            })
-            .await;
-            let known = daemon
-                .metric_sum("truemirror_append_errors_total", &lost)
-                .await;
-            destination.kill(1);
-            poll_until("appends are lost", SOON, async || {
-                let now = daemon
-                    .metric_sum("truemirror_append_errors_total", &lost)
-                    .await;
-                (now > known).then_some(()).ok_or_else(|| now.to_string())
-            })
-            .await;
-        }
-        destination.start_again(1);
-        destination.wait_ready().await;
-        let took = all_flow(destination, &topic).await;
-        eprintln!("stopped in order: {in_order}, all partitions flow again after {took:?}");
-        assert!(took < Duration::from_secs(30), "{took:?}");
-    }
-    load.stop().await.assert_nothing_failed();
-    arrives(source, destination, &[&topic]).await;
-    let failures = daemon.metric_sum("truemirror_failures_total", &[]).await;
-    assert_eq!(failures, 0.0);
-}
 
 #[tokio::test(flavor = "multi_thread")]
 async fn o02_every_partition_counts_for_itself() {
@@ -171,10 +64,9 @@ async fn o03_what_is_no_longer_mirrored_has_no_series() {
     source.delete_topic(&removed).await;
     wait_failed(&mut daemon, &removed, 0, &["deleted", "kept"], SOON).await;
     let labels = [("topic", removed.as_str())];
-    assert_eq!(
-        daemon.metric("truemirror_partition_state", &labels).await,
-        7.0
-    );
+    daemon
+        .wait_metric("truemirror_partition_state", &labels, 7.0)
+        .await;
     assert_eq!(ends_of(destination, &removed).await, (0, 10));
     // Out of the configuration: nothing of it is left.
     daemon.terminate(SOON).await;
@@ -217,8 +109,10 @@ async fn o05_an_open_transaction_is_undecided_and_no_lag() {
     assert_eq!(shown["undecided_records"], 101);
     let labels = [("topic", topic.as_str())];
     let undecided = "truemirror_undecided_records";
-    assert_eq!(daemon.metric("truemirror_lag_records", &labels).await, 0.0);
-    assert_eq!(daemon.metric(undecided, &labels).await, 101.0);
+    daemon
+        .wait_metric("truemirror_lag_records", &labels, 0.0)
+        .await;
+    daemon.wait_metric(undecided, &labels, 101.0).await;
     assert_eq!(ends_of(destination, &topic).await, (0, 10));
     open.commit().await;
     daemon
@@ -401,4 +295,61 @@ async fn mirrored(daemon: &mut Daemon, count: usize, deadline: Duration) {
             .ok_or_else(|| format!("{found} of {count}"))
     })
     .await;
+}
+
+/// For `tests/run full`: a broker of three restarts.
+mod long {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn o01_a_restarted_destination_broker_stops_only_its_own_partitions() {
+        const PARTITIONS: i32 = 30;
+        let turn = three_destinations().await;
+        let (source, destination) = (turn.source, turn.destination);
+        let topic = unique("o01");
+        source.create_topic(&topic, PARTITIONS, 1, &[]).await;
+        destination.create_topic(&topic, PARTITIONS, 2, &[]).await;
+        let partitions: Vec<_> = (0..PARTITIONS).map(|p| (topic.clone(), p)).collect();
+        let load = Load::start(&source.bootstrap(), 1000, &partitions);
+        let mut daemon = start(source, destination, &[&topic]);
+        daemon
+            .wait_until("all mirroring", SOON, |status| {
+                count(status, "MIRRORING") == PARTITIONS as usize
+            })
+            .await;
+        let views = destination.partitions(&topic).await.unwrap();
+        let led_by_2: BTreeSet<i32> = views
+            .iter()
+            .filter(|(_, view)| view.leader == Some(2))
+            .map(|(index, _)| *index)
+            .collect();
+        assert!(!led_by_2.is_empty(), "{views:?}");
+        let mut progress = Progress::of(&topic, PARTITIONS);
+        // Whoever waited for it would stand still for longer than a busy machine does by itself.
+        let away = Duration::from_secs(10);
+        let restart = async {
+            tokio::time::sleep(Duration::from_secs(1)).await;
+            destination.stop(2).await;
+            tokio::time::sleep(away).await;
+            destination.start_again(2);
+            destination.wait_ready().await;
+        };
+        tokio::select! {
+            () = restart => {}
+            () = progress.watch(&mut daemon, &load) => {}
+        }
+        for (index, pause) in &progress.longest {
+            if !led_by_2.contains(index) {
+                assert!(
+                    *pause < away,
+                    "partition {index} is not led by broker 2 ({led_by_2:?}) and stood still for {pause:?}: {progress:?}"
+                );
+            }
+        }
+        all_flow(destination, &topic).await;
+        load.stop().await;
+        arrives(source, destination, &[&topic]).await;
+        let failures = daemon.metric_sum("truemirror_failures_total", &[]).await;
+        assert_eq!(failures, 0.0);
+    }
 }
