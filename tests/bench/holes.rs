@@ -105,12 +105,7 @@ async fn main() {
 
 async fn open(side: Side, servers: &str, topic: &Arc<str>) -> (Cluster, TopicMetadata) {
     let servers = servers.split(',').map(str::to_owned).collect();
-    let options = ClusterOptions {
-        // As truemirror's default.
-        socket_buffer_bytes: Some(1 << 20),
-        ..ClusterOptions::new(side, servers)
-    };
-    let cluster = Cluster::new(options).unwrap();
+    let cluster = Cluster::new(ClusterOptions::new(side, servers)).unwrap();
     let topics = Topics::Named(vec![Arc::clone(topic)]);
     let metadata = cluster.refresh(topics).await.unwrap();
     let found = metadata.topics[topic].clone();

@@ -1,14 +1,11 @@
-//! The limit of the benchmark: how fast the destination takes batches that need no work any more. Reads a topic of the
-//! source into memory and gives every batch the header of an idempotent producer; then, when a line comes on standard input,
-//! appends them as truemirror does: one batch per partition and request, five in flight per partition. Ends with the next
-//! line. Must not be part of the product.
+//! The limit of the benchmark: a bare loop that fetches batches, gives them the header of an idempotent producer and appends them. It
+//! decides nothing and joins nothing. Must not be part of the product.
 //!
-//! `replay SOURCE DESTINATION TOPIC ACKS`; says `ready` when everything is in memory, and `done` when all is acknowledged.
+//! `replay SOURCE DESTINATION TOPIC ACKS`, for a source with one broker. Ends when standard input is closed.
 
 #![expect(
     clippy::unwrap_used,
     clippy::panic,
-    clippy::print_stdout,
     clippy::indexing_slicing,
     reason = "a tool of the benchmark: a broken assumption ends it"
 )]
@@ -34,8 +31,9 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Bytes asked for per Fetch, and the largest batch that is taken.
-const FETCH_BYTES: i32 = 16 << 20;
+/// Bytes of a Fetch, of a partition in it, and of the largest batch.
+const FETCH_BYTES: i32 = 8 << 20;
+const PARTITION_BYTES: i32 = 1 << 20;
 const BATCH_BYTES: usize = 64 << 20;
 
 /// What truemirror and Kafka's own producer keep in flight; a broker remembers as many batches of a producer.
@@ -55,95 +53,93 @@ async fn main() {
     let acks = if acks == "all" { -1 } else { 1 };
     let name: Arc<str> = topic.as_str().into();
     let (source, from) = open(Side::Source, source, &name).await;
-    let mut batches: BTreeMap<i32, VecDeque<Batch>> = BTreeMap::new();
-    for (&partition, metadata) in &from.partitions {
-        let leader = source
-            .broker(metadata.leader.unwrap(), Lane::Control)
-            .await
-            .unwrap();
-        let read = read(&leader, &name, from.topic_id, partition).await;
-        batches.insert(partition, read);
-    }
-    source.close().await;
-
     let (destination, to) = open(Side::Destination, destination, &name).await;
     let lanes = if acks == 1 { 1 } else { LANES_ACKS_ALL };
-    let mut by_lane: BTreeMap<(BrokerId, i32), BTreeMap<i32, VecDeque<Batch>>> = BTreeMap::new();
-    for (partition, batches) in batches {
-        let leader = to.partitions[&partition].leader.unwrap();
-        let lane = by_lane.entry((leader, partition % lanes)).or_default();
-        lane.insert(partition, batches);
+    let mut by_lane: BTreeMap<(BrokerId, i32), BTreeMap<i32, i64>> = BTreeMap::new();
+    for (&partition, metadata) in &to.partitions {
+        let lane = (metadata.leader.unwrap(), partition % lanes);
+        by_lane.entry(lane).or_default().insert(partition, 0);
     }
-    let mut work = Vec::new();
-    for ((broker, lane), batches) in by_lane {
-        let lane = Lane::Produce(u16::try_from(lane).unwrap());
-        let connection = destination.broker(broker, lane).await.unwrap();
-        work.push(append(connection, &name, to.topic_id, acks, batches));
-    }
-    println!("ready");
-    let mut lines = std::io::stdin().lock().lines();
-    lines.next();
-    futures::future::join_all(work).await;
-    println!("done");
-    // Whoever measures looks at this process once more.
-    lines.next();
+    let leader = from.partitions[&0].leader.unwrap();
+    let copies = by_lane.into_iter().zip(0..);
+    let copies = copies.map(async |(((broker, _), mut offsets), lane)| {
+        let there = source.broker(leader, Lane::Fetch(lane)).await.unwrap();
+        let here = destination
+            .broker(broker, Lane::Produce(lane))
+            .await
+            .unwrap();
+        let mut batches = BTreeMap::new();
+        while !(offsets.is_empty() && batches.is_empty()) {
+            (batches, ()) = tokio::join!(
+                read(&there, &name, from.topic_id, &mut offsets),
+                append(&here, &name, to.topic_id, acks, batches)
+            );
+        }
+    });
+    futures::future::join_all(copies).await;
+    // The benchmark still reads the CPU time of this process.
+    std::io::stdin().lock().lines().next();
 }
 
 async fn open(side: Side, servers: &str, topic: &Arc<str>) -> (Cluster, TopicMetadata) {
     let servers = servers.split(',').map(str::to_owned).collect();
-    let options = ClusterOptions {
-        // As truemirror's default.
-        socket_buffer_bytes: Some(1 << 20),
-        ..ClusterOptions::new(side, servers)
-    };
-    let cluster = Cluster::new(options).unwrap();
+    let cluster = Cluster::new(ClusterOptions::new(side, servers)).unwrap();
     let topics = Topics::Named(vec![Arc::clone(topic)]);
     let metadata = cluster.refresh(topics).await.unwrap();
     let found = metadata.topics[topic].clone();
     (cluster, found)
 }
 
-/// All batches of a partition, each with the header that it is appended with.
+/// Fetches once and advances `offsets`. Removes the partitions that are read to their ends.
 async fn read(
     leader: &Connection,
     topic: &Arc<str>,
     topic_id: TopicId,
-    partition: i32,
-) -> VecDeque<Batch> {
-    let mut all = VecDeque::new();
-    let (mut offset, mut end) = (0, 1);
-    let mut sequence = Sequence(0);
-    while offset < end {
-        let request = FetchRequest {
-            max_wait_ms: 500,
-            min_bytes: 1,
-            max_bytes: FETCH_BYTES,
-            topics: vec![FetchTopic {
-                topic: Arc::clone(topic),
-                topic_id,
-                partitions: vec![FetchPartition {
-                    partition,
-                    fetch_offset: offset,
-                    partition_max_bytes: FETCH_BYTES,
-                    ..FetchPartition::default()
-                }],
-            }],
-            ..FetchRequest::default()
-        };
-        let response = leader.call(&request, TIMEOUT).await.unwrap();
-        let data = response.responses[0].partitions[0].clone();
+    offsets: &mut BTreeMap<i32, i64>,
+) -> BTreeMap<i32, VecDeque<Batch>> {
+    let partitions = offsets
+        .iter()
+        .map(|(&partition, &fetch_offset)| FetchPartition {
+            partition,
+            fetch_offset,
+            partition_max_bytes: PARTITION_BYTES,
+            ..FetchPartition::default()
+        });
+    let request = FetchRequest {
+        max_bytes: FETCH_BYTES,
+        topics: vec![FetchTopic {
+            topic: Arc::clone(topic),
+            topic_id,
+            partitions: partitions.collect(),
+        }],
+        ..FetchRequest::default()
+    };
+    let response = leader
+        .enqueue_fetch(&request, false, TIMEOUT)
+        .await
+        .unwrap();
+    let mut all: BTreeMap<i32, VecDeque<Batch>> = BTreeMap::new();
+    for data in response
+        .responses
+        .into_iter()
+        .flat_map(|topic| topic.partitions)
+    {
         assert!(data.error_code.is_none(), "{}", data.error_code);
-        end = data.high_watermark;
+        let partition = data.partition_index;
         for batch in Batches::new(data.records.unwrap_or_default(), BATCH_BYTES) {
             let batch = batch.unwrap();
             let stamp = ProducerStamp {
                 producer_id: ProducerId(i64::MAX - i64::from(partition)),
                 producer_epoch: ProducerEpoch(0),
-                base_sequence: sequence,
+                base_sequence: Sequence(i32::try_from(batch.header.base_offset).unwrap()),
             };
-            all.push_back(rewrite_header(&batch, &stamp));
-            offset = batch.header.end_offset();
-            sequence = Sequence(i32::try_from(offset).unwrap());
+            all.entry(partition)
+                .or_default()
+                .push_back(rewrite_header(&batch, &stamp));
+            offsets.insert(partition, batch.header.end_offset());
+        }
+        if offsets[&partition] >= data.high_watermark {
+            offsets.remove(&partition);
         }
     }
     all
@@ -151,7 +147,7 @@ async fn read(
 
 /// Appends everything: requests of one batch per partition, some in flight.
 async fn append(
-    connection: Connection,
+    connection: &Connection,
     topic: &Arc<str>,
     topic_id: TopicId,
     acks: i16,

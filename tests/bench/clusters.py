@@ -1,0 +1,211 @@
+"""Real Kafka clusters on this machine, and the topic that a benchmark copies."""
+
+import mmap
+import os
+import random
+import shutil
+import string
+import struct
+import time
+
+from processes import DEADLINE, HERE, REPOSITORY, checked, cpu_seconds, free_ports, say, start, wait_until
+from protocol import Client
+
+TOPIC = "bench"
+LOG4J = REPOSITORY / "tests/kafka/log4j.properties"
+BASE64 = string.ascii_letters + string.digits
+KAFKA_JVM = ["-XX:+UseG1GC", "-XX:MaxGCPauseMillis=20", "-XX:InitiatingHeapOccupancyPercent=35", "-XX:-UsePerfData",
+             f"-Dlog4j.configuration=file:{LOG4J}"]
+
+
+class Topic:
+    """What the source's log segments hold: counted from their batch headers."""
+
+    def __init__(self, cluster):
+        self.bytes = self.batches = self.records = 0
+        for segment in sorted((cluster.directory / "data-1").glob(f"{TOPIC}-*/*.log")):
+            if segment.stat().st_size == 0:
+                continue
+            with segment.open("rb") as file, mmap.mmap(file.fileno(), 0, access=mmap.ACCESS_READ) as data:
+                at = 0
+                while at + 61 <= len(data):
+                    length = struct.unpack_from(">i", data, at + 8)[0]
+                    if length <= 0:
+                        break
+                    self.records += struct.unpack_from(">i", data, at + 57)[0]
+                    self.batches += 1
+                    self.bytes += length + 12
+                    at += length + 12
+
+
+class Cluster:
+    """Brokers in KRaft mode on free ports of 127.0.0.1; the first one is also the controller."""
+
+    def __init__(self, name, brokers, kafka, directory, more="", certificate=None, link=None, heap="1g"):
+        self.name, self.directory = name, directory / name
+        self.class_path = (kafka / "classpath").read_text()
+        self.tls_ports = free_ports(brokers) if certificate else []
+        self.ports = free_ports(brokers + 1)
+        controller = self.ports.pop()
+        cluster_id = uuid()
+        self.brokers = []
+        for node, port in enumerate(self.ports, 1):
+            data = self.directory / f"data-{node}"
+            shutil.copytree(kafka / "template", data)
+            (data / "meta.properties").write_text(
+                f"version=1\ncluster.id={cluster_id}\nnode.id={node}\ndirectory.id={uuid()}\n")
+            listeners = f"PLAINTEXT://127.0.0.1:{port}" + (f",CONTROLLER://127.0.0.1:{controller}" if node == 1 else "")
+            if certificate:
+                listeners += f",TLS://127.0.0.1:{self.tls_ports[node - 1]}"
+            advertised = listeners
+            if link:
+                listeners += f",LINK://127.0.0.1:{link.broker_port}"
+                advertised += f",LINK://127.0.0.1:{link.port}"
+            properties = self.directory / f"{node}.properties"
+            # Apart from names and ports these are Kafka's defaults, but for what one broker cannot have, and for deleted
+            # topics, which must not hold the page cache of the next copy.
+            properties.write_text(f"""
+node.id={node}
+process.roles={"broker,controller" if node == 1 else "broker"}
+controller.quorum.voters=1@127.0.0.1:{controller}
+controller.listener.names=CONTROLLER
+listeners={listeners}
+advertised.listeners={advertised}
+inter.broker.listener.name=PLAINTEXT
+listener.security.protocol.map=PLAINTEXT:PLAINTEXT,LINK:PLAINTEXT,TLS:SSL,CONTROLLER:PLAINTEXT
+log.dirs={data}
+auto.create.topics.enable=false
+offsets.topic.replication.factor=1
+transaction.state.log.replication.factor=1
+transaction.state.log.min.isr=1
+share.coordinator.state.topic.replication.factor=1
+share.coordinator.state.topic.min.isr=1
+group.initial.rebalance.delay.ms=0
+log.segment.delete.delay.ms=1000
+{secured(certificate)}{more}""")
+            command = ["java", f"-Xms{heap}", f"-Xmx{heap}", *KAFKA_JVM, "-cp", self.class_path, "kafka.Kafka", properties]
+            self.brokers.append(start(command, self.directory / f"{node}.log"))
+
+    @property
+    def servers(self):
+        return ",".join(f"127.0.0.1:{port}" for port in self.ports)
+
+    @property
+    def tls_servers(self):
+        return ",".join(f"127.0.0.1:{port}" for port in self.tls_ports)
+
+    def wait(self):
+        def ready():
+            for process in self.brokers:
+                assert process.poll() is None, f"a broker of {self.name} ended; see {self.directory}"
+            try:
+                return len(Client(self.ports[-1]).metadata(None)[0]) == len(self.ports)
+            except OSError:
+                return False
+        wait_until(f"cluster {self.name}", DEADLINE, ready, 0.2)
+
+    def create_topic(self, name, partitions, replication_factor):
+        Client(self.ports[0]).create_topic(name, partitions, replication_factor)
+
+        def ready():
+            for port in self.ports:
+                _, leaders = Client(port).metadata(name)
+                if len(leaders) != partitions or any(leader < 0 for leader in leaders.values()):
+                    return False
+            return True
+        wait_until(f"topic {name}", DEADLINE, ready, 0.02)
+        ends = self.ends(partitions, name)
+        wait_until(f"logs of {name}", DEADLINE, lambda: min(ends.look().values()) >= 0, 0.02)
+
+    def delete_topic(self, name):
+        Client(self.ports[0]).delete_topic(name)
+        wait_until("deleted topic", 60, lambda: all(not Client(port).metadata(name)[1] for port in self.ports), 0.1)
+        # Its files go later; the next copy begins when the disk is quiet.
+        files = [self.directory / f"data-{node}" for node in range(1, len(self.ports) + 1)]
+        wait_until("deleted files", 60, lambda: not any(list(path.glob(f"{name}-*")) for path in files), 0.2)
+        os.sync()
+
+    def ends(self, partitions, topic=TOPIC):
+        return Ends(self, topic, partitions)
+
+    def leader(self, topic):
+        """The port of the broker that leads partition 0."""
+        brokers, leaders = Client(self.ports[0]).metadata(topic)
+        return brokers[leaders[0]]
+
+    def digest(self, pattern):
+        """Checksums of all records of some topics, as Kafka's own consumer reads them."""
+        return checked(["java", "-Xmx1g", *KAFKA_JVM, "-cp", self.class_path, HERE / "Digest.java", self.servers, pattern])
+
+    def cpu(self):
+        return sum(cpu_seconds(process.pid) for process in self.brokers)
+
+
+def make_certificate(directory):
+    """A certificate for 127.0.0.1 that vouches for itself, and the same with its key as Kafka wants it."""
+    key, certificate, store = (directory / name for name in ("tls.key", "tls.crt", "tls.pem"))
+    checked(["openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:prime256v1", "-nodes", "-days", "2",
+             "-subj", "/CN=bench", "-addext", "subjectAltName=IP:127.0.0.1", "-addext", "basicConstraints=critical,CA:FALSE",
+             "-keyout", key, "-out", certificate])
+    store.write_text(key.read_text() + certificate.read_text())
+    return store
+
+
+def secured(certificate):
+    """The lines of a broker that speaks TLS beside plain connections."""
+    if not certificate:
+        return ""
+    return f"""listener.name.tls.ssl.keystore.type=PEM
+listener.name.tls.ssl.keystore.location={certificate}
+"""
+
+
+class Ends:
+    """Looks at the high watermarks of a topic, by connections that stay open."""
+
+    def __init__(self, cluster, topic, partitions):
+        brokers, leaders = Client(cluster.ports[0]).metadata(topic)
+        assert len(leaders) == partitions, f"{topic} has {len(leaders)} partitions"
+        self.topic, self.parts = topic, []
+        for broker, port in brokers.items():
+            led = [partition for partition, leader in leaders.items() if leader == broker]
+            if led:
+                self.parts.append((Client(port), led))
+
+    def look(self):
+        ends = {}
+        for client, partitions in self.parts:
+            ends.update(client.high_watermarks(self.topic, partitions))
+        return ends
+
+
+def produce(options, source, directory):
+    """Fills the source topic once, with lines of text that compress like business data."""
+    rng = random.Random(1)
+    words = ["".join(rng.choices(string.ascii_lowercase, k=rng.randint(3, 10))) for _ in range(2000)]
+    payload = directory / "payload"
+    with payload.open("w") as file:
+        for _ in range(2000):
+            line = ""
+            while len(line) < options.record_bytes:
+                line += f'"{rng.choice(words)}":"{rng.choice(words)} {rng.randrange(10**6)}",'
+            file.write(line[:options.record_bytes] + "\n")
+    # With a codec the producer's batch.size limits the compressed bytes that it expects.
+    properties = [f"bootstrap.servers={source.servers}", f"batch.size={options.batch_bytes}", "linger.ms=1000", "acks=1",
+                  "enable.idempotence=false", f"compression.type={options.codec}", "buffer.memory=134217728",
+                  f"max.request.size={max(1 << 20, 2 * options.batch_bytes)}"]
+    count = options.size // options.record_bytes
+    begin = time.monotonic()
+    printed = checked(["java", "-Xmx512m", *KAFKA_JVM, "-cp", source.class_path, "org.apache.kafka.tools.ProducerPerformance",
+                       "--topic", TOPIC, "--num-records", str(count), "--throughput", "-1", "--payload-file", payload,
+                       "--producer-props", *properties])
+    (directory / "producer.log").write_text(printed)
+    topic = Topic(source)
+    assert topic.records == count, f"produced {count} records, the source holds {topic.records}"
+    say(f"produced in {time.monotonic() - begin:.0f} s")
+    return topic
+
+
+def uuid():
+    """In Kafka's spelling: 22 characters for 16 bytes, so the last one has four zero bits."""
+    return "".join(random.choices(BASE64, k=21)) + random.choice("AQgw")

@@ -1,0 +1,169 @@
+"""Two clusters, and measured copies from the first to the second."""
+
+import dataclasses
+import json
+import os
+import re
+import statistics
+import time
+from pathlib import Path
+
+from clusters import KAFKA_JVM, TOPIC, Cluster, make_certificate, produce
+from processes import (DEADLINE, HERE, REPOSITORY, build, checked, cpu_seconds, end, free_ports, memory_mib, say, start,
+                       wait_until)
+
+OURS = ["truemirror", "full-speed", "tls"]
+
+
+@dataclasses.dataclass
+class Result:
+    """Rates are in MB/s, CPU times in s/GB, memory in MiB."""
+
+    rate: float
+    cpu: float
+    source_cpu: float
+    destination_cpu: float
+    peak: float
+    wait: float
+    first_at: float
+    last_at: float
+
+    HEAD = f"{'':<22}{'MB/s':>8}   CPU s/GB: copier  source  destination  idle or others   peak MiB   first record"
+
+    def line(self, name):
+        rest = os.cpu_count() * 1000 / self.rate - self.cpu - self.source_cpu - self.destination_cpu
+        return (f"{name:<22}{self.rate:8.1f}{self.cpu:19.2f}{self.source_cpu:8.2f}{self.destination_cpu:13.2f}{rest:16.2f}"
+                f"{self.peak:11.0f}{self.wait:13.1f} s")
+
+    @staticmethod
+    def median(results):
+        return Result(*map(statistics.median, zip(*map(dataclasses.astuple, results))))
+
+
+class Pair:
+    """A source with one broker, and a destination."""
+
+    def __init__(self, options, directory, link=None, heap="1g"):
+        self.options, self.directory, self.started, self.checked = options, directory, 0, set()
+        kafka = Path(checked([REPOSITORY / "tests/kafka/fetch", options.kafka_version]).strip())
+        self.programs = build(options)
+        self.programs.update(dict.fromkeys(OURS, self.programs["truemirror"]), before=options.before)
+        say(f"Kafka {options.kafka_version}, {os.cpu_count()} cores, load {os.getloadavg()[0]:.1f}")
+        certificate = make_certificate(directory) if "tls" in options.only else None
+        self.source = Cluster("source", 1, kafka, directory, certificate=certificate, link=link, heap=heap)
+        self.destination = Cluster("destination", options.brokers, kafka, directory, certificate=certificate, heap=heap)
+        self.source_servers = f"127.0.0.1:{link.port}" if link else self.source.servers
+        self.listener_port, self.http_port = free_ports(2)
+        self.source.wait()
+        self.destination.wait()
+
+    def fill(self):
+        """Writes the source topic. A first copy lets the brokers compile their code."""
+        options = self.options
+        self.source.create_topic(TOPIC, options.partitions, 1)
+        topic = self.topic = produce(options, self.source, self.directory)
+        say(f"source: {topic.bytes / 1e6:.0f} MB in batches of {topic.bytes / topic.batches:.0f} bytes, {options.partitions} "
+            f"partitions, codec {options.codec}; destination: {options.brokers} brokers, acks={options.acks}")
+        self.digest = self.source.digest(TOPIC)
+        self.copy("limit")
+
+    def copy(self, name, case=None):
+        """Copies the source topic into a new topic. Kafka's consumer checks truemirror's first copy of each case."""
+        source, destination, partitions = self.source, self.destination, self.options.partitions
+        destination.create_topic(TOPIC, partitions, self.options.brokers)
+        wanted = source.ends(partitions).look()
+        total = sum(wanted.values())
+        ends = destination.ends(partitions)
+        process, log = self.start(name, TOPIC)
+        begin, first = time.monotonic(), None
+
+        def cpu():
+            return cpu_seconds(process.pid), source.cpu(), destination.cpu()
+        while True:
+            # A look at many partitions is work for the broker.
+            time.sleep(max(0.02, partitions / 2000))
+            seen = sum(ends.look().values())
+            now = time.monotonic()
+            if seen > 0 and first is None:
+                first = (now, seen, cpu())
+            if seen >= total:
+                break
+            assert process.poll() is None, f"{name} ended after {seen} of {total} records; see {log}"
+            assert now - begin < DEADLINE, f"{name} copied {seen} of {total} records in {DEADLINE} s; see {log}"
+        last_cpu, peak = cpu(), memory_mib(process.pid)
+        first_at, first_seen, first_cpu = first
+        assert first_seen < total, f"{name} was too quick to be measured; raise --size"
+        end(process, 15)
+        found = ends.look()
+        assert found == wanted, f"{name}: the destination ends at {found}, the source at {wanted}"
+        if name in OURS and (name, case) not in self.checked:
+            self.checked.add((name, case))
+            assert self.digest and destination.digest(TOPIC) == self.digest, f"{name}: the copy differs from the source"
+        destination.delete_topic(TOPIC)
+        # The records of the first look came before the clock was started.
+        gigabytes = self.topic.bytes * (total - first_seen) / total / 1e9
+        used = ((last - before) / gigabytes for before, last in zip(first_cpu, last_cpu))
+        return Result(gigabytes * 1e3 / (now - first_at), *used, peak, first_at - begin, first_at, now)
+
+    def start(self, name, topics):
+        """Starts a copier that remembers no earlier copy. Returns its process and its log."""
+        self.started += 1
+        self.mirror = f"{name}{self.started}"
+        if name == "limit":
+            command = [self.programs[name], self.source_servers, self.destination.servers, topics, self.options.acks]
+        elif name == "mm2":
+            # The heap is that of Connect's start script.
+            command = ["java", "-Xms256m", "-Xmx2g", *KAFKA_JVM, "-cp", self.programs[name],
+                       "org.apache.kafka.connect.mirror.MirrorMaker", self.configure_mm2(topics)]
+        else:
+            command = [self.programs[name], "run", "--config", self.configure_truemirror(name, topics)]
+        log = self.directory / f"{self.mirror}.log"
+        return start(command, log, name == "limit"), log
+
+    def configure_truemirror(self, name, topics):
+        tls = name == "tls"
+        options, config = self.options, self.directory / f"{self.mirror}.toml"
+        source = self.source.tls_servers if tls else self.source_servers
+        destination = self.destination.tls_servers if tls else self.destination.servers
+        security = f'protocol = "SSL"\nca_file = "{self.directory / "tls.crt"}"' if tls else ""
+        config.write_text(f"""
+[destination]
+bootstrap_servers = {json.dumps(destination.split(","))}
+[destination.security]
+{security}
+[state]
+topic = "__mirror_state_{self.mirror}"
+partitions = 1
+[group]
+id = "{self.mirror}"
+[listener]
+bind = "127.0.0.1:{self.listener_port}"
+[http]
+bind = "127.0.0.1:{self.http_port}"
+[[mirror]]
+name = "{self.mirror}"
+[mirror.source]
+bootstrap_servers = ["{source}"]
+[mirror.source.security]
+{security}
+[mirror.topics]
+include = ["{topics}"]
+[mirror.append]
+acks = {'"all"' if options.acks == "all" else 1}
+{"back_off = false" if name == "full-speed" else ""}
+{Path(options.truemirror_config).read_text() if options.truemirror_config else ""}""")
+        return config
+
+    def configure_mm2(self, topics):
+        options, config = self.options, self.directory / f"{self.mirror}.properties"
+        words = {"source": self.mirror, "source_servers": self.source_servers, "destination_servers": self.destination.servers,
+                 "topic": topics, "tasks": options.mm2_tasks, "batch_bytes": options.batch_bytes, "codec": options.codec,
+                 "acks": options.acks, "idempotence": "true" if options.acks == "all" else "false",
+                 "replication_factor": options.brokers}
+        config.write_text(re.sub(r"\{(\w+)\}", lambda found: str(words[found[1]]), (HERE / "mm2.properties").read_text()))
+        return config
+
+    def expect_equal(self, topics):
+        digest = self.source.digest(topics)
+        assert digest, f"{topics}: the source has no records"
+        wait_until(f"an equal copy of {topics}", 60, lambda: self.destination.digest(topics) == digest, 1)

@@ -1,0 +1,67 @@
+"""A long way to a broker, on loopback."""
+
+import contextlib
+import fcntl
+import os
+import queue
+import socket
+import threading
+import time
+
+from processes import free_ports
+
+PIECE = 1 << 20
+
+
+class Link:
+    """Delays each request by a whole round trip. Answers stay in the kernel, so the link takes little CPU time."""
+
+    def __init__(self):
+        # Seconds, and the bytes that a connection carries in this time.
+        self.round_trip, self.window = 0, None
+        self.listener = socket.create_server(("127.0.0.1", 0))
+        self.port, self.broker_port = self.listener.getsockname()[1], free_ports(1)[0]
+        in_background(self.accept)
+
+    def accept(self):
+        while True:
+            client, _ = self.listener.accept()
+            broker = socket.create_connection(("127.0.0.1", self.broker_port))
+            for end in client, broker:
+                end.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+            requests = queue.SimpleQueue()
+            in_background(self.take_requests, client, requests)
+            in_background(self.pass_requests, requests, broker)
+            in_background(self.pass_answers, broker, client)
+
+    def take_requests(self, client, requests):
+        try:
+            while data := client.recv(65536):
+                requests.put((time.monotonic() + self.round_trip, data))
+        finally:
+            requests.put(None)
+
+    def pass_requests(self, requests, broker):
+        for due, data in iter(requests.get, None):
+            time.sleep(max(0, due - time.monotonic()))
+            broker.sendall(data)
+        broker.shutdown(socket.SHUT_RDWR)
+
+    def pass_answers(self, broker, client):
+        out, into = os.pipe()
+        with open(out), open(into, "w"):
+            fcntl.fcntl(into, fcntl.F_SETPIPE_SZ, PIECE)
+            while count := os.splice(broker.fileno(), into, self.window or PIECE):
+                pause = self.window and self.round_trip * count / self.window
+                while count:
+                    count -= os.splice(out, client.fileno(), count)
+                if pause:
+                    time.sleep(pause)
+
+
+def in_background(work, *arguments):
+    def run():
+        # A copier that ends closes its connections.
+        with contextlib.suppress(OSError):
+            work(*arguments)
+    threading.Thread(target=run, daemon=True).start()

@@ -1,0 +1,120 @@
+"""Starts, measures and ends the programs of a benchmark."""
+
+import os
+import re
+import shutil
+import signal
+import socket
+import subprocess
+import sys
+import time
+from pathlib import Path
+
+HERE = Path(__file__).resolve().parent
+REPOSITORY = HERE.parent.parent
+TICKS = os.sysconf("SC_CLK_TCK")
+DEADLINE = 600
+
+processes = []
+
+
+def main(options, work):
+    """Does the work of a benchmark in a directory of its own; brokers and copiers end with it."""
+    signal.signal(signal.SIGTERM, lambda *_: sys.exit(143))
+    directory = Path(options.dir or REPOSITORY / "target/bench") / f"run-{os.getpid()}"
+    directory.mkdir(parents=True)
+    failed = True
+    try:
+        work(options, directory)
+        failed = False
+    finally:
+        for process in reversed(processes):
+            end(process, 0)
+        if failed or options.keep:
+            print(f"logs and data: {directory}", file=sys.stderr)
+        else:
+            shutil.rmtree(directory)
+
+
+def build(options):
+    """The programs by their names; for MirrorMaker 2 its class path."""
+    target = Path(options.built or Path(os.environ.get("CARGO_TARGET_DIR", REPOSITORY / "target")) / "release").resolve()
+    if not options.built:
+        checked(["cargo", "build", "--release", "--locked", "--quiet", "--features", "bench", "--bins"])
+    jars = HERE / "target/mm2"
+    stamp = (HERE / "pom.xml").read_text()
+    if "mm2" in options.only and not ((jars / "stamp").is_file() and (jars / "stamp").read_text() == stamp):
+        shutil.rmtree(jars, ignore_errors=True)
+        checked(["mvn", "-q", "-B", "-f", HERE / "pom.xml", "dependency:copy-dependencies", "-DincludeScope=runtime",
+                 f"-DoutputDirectory={jars}"])
+        (jars / "stamp").write_text(stamp)
+    return {"limit": target / "replay", "holes": target / "holes", "truemirror": options.binary or target / "truemirror",
+            "mm2": f"{jars}/*"}
+
+
+def add_shared_arguments(parser):
+    parser.add_argument("--built", help="directory with programs that are built already (default: build a release)")
+    parser.add_argument("--binary", help="truemirror to measure (default: built from this repository)")
+    parser.add_argument("--truemirror-config", help="a file with more lines for truemirror.toml")
+    parser.add_argument("--kafka-version", default=os.environ.get("TRUEMIRROR_KAFKA_VERSION", "4.4.0"))
+    parser.add_argument("--dir", help="where data goes (default target/bench); /dev/shm takes the disk out of the picture")
+    parser.add_argument("--keep", action="store_true", help="keep logs and data")
+
+
+def cpu_seconds(pid):
+    fields = Path(f"/proc/{pid}/stat").read_text().rsplit(")", 1)[1].split()
+    return (int(fields[11]) + int(fields[12])) / TICKS
+
+
+def memory_mib(pid, field="VmHWM"):
+    return int(re.search(rf"{field}:\s+(\d+) kB", Path(f"/proc/{pid}/status").read_text())[1]) / 1024
+
+
+def start(arguments, log, with_input=False):
+    # In a group of its own: Ctrl-C reaches this script alone, which ends it.
+    process = subprocess.Popen([str(argument) for argument in arguments], process_group=0, cwd=REPOSITORY,
+                               stdin=subprocess.PIPE if with_input else subprocess.DEVNULL,
+                               stdout=log.open("wb"), stderr=subprocess.STDOUT)
+    processes.append(process)
+    return process
+
+
+def end(process, patience):
+    if process.poll() is None and patience:
+        process.terminate()
+        try:
+            process.wait(patience)
+        except subprocess.TimeoutExpired:
+            pass
+    process.kill()
+    process.wait()
+    if process in processes:
+        processes.remove(process)
+
+
+def free_ports(count):
+    sockets = [socket.socket() for _ in range(count)]
+    for one in sockets:
+        one.bind(("127.0.0.1", 0))
+    ports = [one.getsockname()[1] for one in sockets]
+    for one in sockets:
+        one.close()
+    return ports
+
+
+def wait_until(what, seconds, done, pause):
+    until = time.monotonic() + seconds
+    while not done():
+        assert time.monotonic() < until, f"{what}: not ready within {seconds} s"
+        time.sleep(pause)
+
+
+def checked(arguments):
+    done = subprocess.run([str(argument) for argument in arguments], cwd=REPOSITORY, text=True, stdout=subprocess.PIPE)
+    if done.returncode != 0:
+        sys.exit(f"failed with {done.returncode}: {' '.join(map(str, arguments))}\n{done.stdout}")
+    return done.stdout
+
+
+def say(line):
+    print(line, flush=True)

@@ -1,0 +1,155 @@
+"""The measurements of tests/bench/run, a function for each kind of traffic."""
+
+import json
+import os
+import time
+import urllib.request
+
+from copies import Pair, Result
+from link import Link
+from probes import Probe, consumer, milliseconds, producer
+from processes import DEADLINE, checked, cpu_seconds, end, memory_mib, say, wait_until
+from protocol import Client, small_batch
+
+# The partitions of each idle topic.
+WIDTH = 50
+
+
+def table(runs, cases):
+    """Runs the cases in turns. Returns their medians."""
+    results = {label: [] for label in cases}
+    say(Result.HEAD)
+    for _ in range(runs):
+        for label, copy in cases.items():
+            results[label].append(copy())
+            say(results[label][-1].line(label))
+    medians = {label: Result.median(some) for label, some in results.items()}
+    if runs > 1:
+        say(f"medians of {runs} runs:")
+        for label, result in medians.items():
+            say(result.line(label))
+    return medians
+
+
+def throughput(options, directory):
+    pair = Pair(options, directory)
+    pair.fill()
+    medians = table(options.runs, {name: lambda name=name: pair.copy(name) for name in options.only})
+    if ours := medians.pop("truemirror", None):
+        for name, other in medians.items():
+            say(f"truemirror / {name}: throughput {ours.rate / other.rate:.2f}, CPU per GB {ours.cpu / other.cpu:.2f}, "
+                f"peak memory {ours.peak / other.peak:.2f}")
+        brokers_alone = os.cpu_count() * 1000 / (ours.source_cpu + ours.destination_cpu)
+        say(f"truemirror / brokers with all cores for themselves: throughput {ours.rate / brokers_alone:.2f}")
+
+
+def wan(options, directory):
+    link = Link()
+    pair = Pair(options, directory, link)
+    pair.fill()
+
+    def copy(name, distance):
+        link.round_trip, link.window = distance / 1000, distance and options.window
+        return pair.copy(name, distance)
+    far = options.round_trip
+    medians = table(options.runs, {f"{name}, {distance} ms": lambda name=name, distance=distance: copy(name, distance)
+                                   for name in options.only for distance in (0, far)})
+    for name in options.only:
+        say(f"{name}, {far} ms / nearby: throughput {medians[f'{name}, {far} ms'].rate / medians[f'{name}, 0 ms'].rate:.2f}")
+
+
+def catch_up(options, directory):
+    pair = Pair(options, directory)
+    pair.destination.create_topic("own", 1, options.brokers)
+    port = pair.destination.leader("own")
+    client, batch = Client(port), small_batch()
+    for _ in range(20_000):
+        client.produce("own", 0, batch)
+    pair.fill()
+    latencies = {}
+
+    def copy(name):
+        probe = Probe(producer(port, "own", 200))
+        result = pair.copy(name)
+        latencies.setdefault(name, []).extend(took for at, took in probe.end() if result.first_at <= at <= result.last_at)
+        return result
+    table(options.runs, {name: lambda name=name: copy(name) for name in options.only})
+    probe = Probe(producer(port, "own", 200))
+    time.sleep(options.seconds)
+    quiet = [took for _, took in probe.end()]
+    say(f"{'own producer':<22}  median ms   p99 ms   p99 / no copy")
+    for label, some in {"no copy": quiet, **latencies}.items():
+        p99 = milliseconds(some, 0.99)
+        say(f"{label:<22}{milliseconds(some, 0.5):11.1f}{p99:9.1f}{p99 / milliseconds(quiet, 0.99):16.1f}")
+
+
+def latency(options, directory):
+    pair = Pair(options, directory)
+    say(f"{'added latency':<22}  median ms   p99 ms   p99 ms of a producer at the source")
+    for name in options.only:
+        topic = f"latency-{name}"
+        pair.source.create_topic(topic, options.partitions, 1)
+        pair.destination.create_topic(topic, options.partitions, options.brokers)
+        there, here = pair.source.leader(topic), pair.destination.leader(topic)
+        process, _ = pair.start(name, topic)
+        consumers = [Probe(consumer(port, topic, 0)) for port in (there, here)]
+        # Brokers that still compile their code answer late.
+        client, batch, first = Client(there), small_batch(), 60_000
+        for _ in range(first):
+            client.produce(topic, 0, batch)
+        ends = pair.destination.ends(options.partitions, topic)
+        wait_until("the copy", DEADLINE, lambda: ends.look()[0] >= first, 0.1)
+        writer = Probe(producer(there, topic, 500))
+        time.sleep(options.seconds)
+        written = [took for _, took in writer.end()]
+        wait_until("the copy", DEADLINE, lambda: ends.look()[0] >= first + len(written), 0.1)
+        seen, copied = ({offset: at for offsets, at in probe.end() for offset in offsets} for probe in consumers)
+        added = [copied[offset] - at for offset, at in seen.items() if offset >= first]
+        end(process, 15)
+        pair.expect_equal(topic)
+        say(f"{name:<22}{milliseconds(added, 0.5):11.1f}{milliseconds(added, 0.99):9.1f}{milliseconds(written, 0.99):9.1f}")
+
+
+def idle(options, directory):
+    pair = Pair(options, directory, heap="4g")
+    topics = [f"idle-{number}" for number in range(max(1, options.partitions // WIDTH))]
+    count = len(topics) * WIDTH
+    client, batch, begin = Client(pair.source.ports[0]), small_batch(), time.monotonic()
+    for topic in topics:
+        pair.source.create_topic(topic, WIDTH, 1)
+    say(f"limit: the source created {count} partitions in {time.monotonic() - begin:.1f} s")
+    for topic in topics:
+        for partition in range(WIDTH):
+            client.produce(topic, partition, batch)
+    process, log = pair.start("truemirror", "idle-.*")
+
+    def seconds_until(word, times):
+        begin = time.monotonic()
+        wait_until(f"{times} lines with {word}", DEADLINE, lambda: log.read_text().count(f": {word} mirror=") >= times, 0.05)
+        return time.monotonic() - begin
+
+    def get(path, encoding="identity"):
+        request = urllib.request.Request(f"http://127.0.0.1:{pair.http_port}{path}", headers={"Accept-Encoding": encoding})
+        return urllib.request.build_opener(urllib.request.ProxyHandler({})).open(request, timeout=60).read()
+    say(f"all are MIRRORING after {seconds_until('mirroring', count):.1f} s; truemirror used {cpu_seconds(process.pid):.1f} CPU s")
+    pair.expect_equal("idle-.*")
+    say(f"{'':<28}% of a core: truemirror  source  destination    MiB")
+    readers = [("idle", None, 10), ("scraped every 15 s", "/metrics", 15),
+               ("status page open", "/api/v1/status", min(30, max(2, count / 500)))]
+    for label, path, pause in readers:
+        def cpu():
+            return cpu_seconds(process.pid), pair.source.cpu(), pair.destination.cpu()
+        before, begin = cpu(), time.monotonic()
+        while time.monotonic() - begin < options.seconds:
+            if path:
+                get(path, "gzip")
+            time.sleep(pause)
+        ours, source, destination = (100 * (now - then) / (time.monotonic() - begin) for then, now in zip(before, cpu()))
+        say(f"{label:<28}{ours:23.2f}{source:8.1f}{destination:13.1f}{memory_mib(process.pid, 'VmRSS'):7.0f}")
+    end(pair.source.brokers[0], 0)
+    wait_until("a dead source", DEADLINE, lambda: json.loads(get("/api/v1/status"))["mirrors"][0]["source"]["last_error"], 1)
+    begin = time.monotonic()
+    checked([pair.programs["truemirror"], "stop", "--server", f"127.0.0.1:{pair.listener_port}", "--mirror", pair.mirror, "--all",
+             "--yes"])
+    seconds_until("stopped", count)
+    say(f"with a dead source, all are STOPPED {time.monotonic() - begin:.1f} s after the command")
