@@ -9,13 +9,14 @@
 //! ```
 //!
 //! 1. A fetcher (`mirror/fetching.rs`) asks a source broker for all partitions that one destination broker leads. Answers are raw batches up
-//!    to the last stable offset.
+//!    to the last stable offset. Partitions that are behind have requests of their own (`mirror/backlog.rs`, [`domain::distance`]).
 //! 2. [`domain::plan`] compares the batches of a partition with the next offset to fetch: append the batch, encode it again, or fill a hole.
 //! 3. The queue of the partition (`mirror/queue.rs`) holds batches and holes. `limits.memory` bounds it.
 //! 4. [`domain::append`] decides what may be sent: a batch with the next sequence, control records for a hole, or a question to the
 //!    destination's leader first.
 //! 5. Small batches of a partition that wait together become a single batch (`mirror/joining.rs`).
 //! 6. A lane (`mirror/appending.rs`) sends one Produce request for many partitions. The answers go back to the append machines.
+//!    A backlog waits while the broker answers late ([`domain::back_off`]).
 //!
 //! One task for each mirror owns all of its partitions ([`mirror`]). Each question to a broker is a future of this task, and its answer is an
 //! event. A slow broker delays only its own partitions, and no partition needs a lock.
@@ -95,6 +96,7 @@
 //! | gap | offsets whose records the source removed before they were copied |
 //! | undecided | offsets behind the last stable offset |
 //! | lag | offsets from the destination's high watermark to the source's last stable offset |
+//! | backlog | records of a partition that did not fit into the answer to a long poll |
 //! | resume | to ask the destination's leader where a partition stands |
 //! | alignment | the comparison of both logs before the first append |
 //! | lease | the right to decide: two thirds of the session timeout, from the sending of the last heartbeat that was answered well |
@@ -153,6 +155,7 @@
 //! | flate2, lz4_flex, snap, zstd | records of batches that `verify` and alignment compare, and of those that are encoded anew, always through a bound | lz4: C; ruzstd: a seventh of the speed |
 //! | futures | `FuturesUnordered` as the event loop's list of waits | tokio's JoinSet: a task for each question |
 //! | http-body-util, hyper, hyper-util | a few paths over HTTP/1.1 | axum: 16 crates more for them |
+//! | indexmap, rustc-hash | tables of partitions that are read whole several times a second | `HashMap`: a cache miss for each partition |
 //! | indicatif | progress of `verify` | own escape sequences |
 //! | kafka-protocol | messages of the calls without records; oracle of our own codec | 1,400 lines of definitions by hand |
 //! | mimalloc | allocator that reserves lazily | the system's: slower here; jemalloc: ten times the build |

@@ -17,7 +17,6 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
-use prometheus::TextEncoder;
 use regex::Regex;
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -71,8 +70,7 @@ fn rules() -> Vec<Rule> {
 type Scrape = BTreeMap<String, f64>;
 
 fn exposed(metrics: &Metrics) -> String {
-    let families = metrics.registry().gather();
-    TextEncoder::new().encode_to_string(&families).unwrap()
+    metrics.text().unwrap()
 }
 
 /// Reads the text of `/metrics`.

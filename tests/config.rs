@@ -54,7 +54,7 @@ fn the_minimal_file_has_the_defaults() {
     let (path, _) = shipped("truemirror.minimal.toml");
     let config = Config::load(&path).unwrap();
     assert_eq!(config.destination.connection.client_id, "truemirror");
-    assert_eq!(config.destination.connection.socket_buffer_bytes, 1 << 20);
+    assert_eq!(config.destination.connection.socket_buffer_bytes, None);
     assert_eq!(config.http.bind.to_string(), "127.0.0.1:9495");
     assert_eq!(config.listener.bind.to_string(), "127.0.0.1:9494");
     assert_eq!(config.listener.advertised, None);
@@ -99,7 +99,7 @@ fn every_default_in_the_example_is_the_codes() {
         uncommented.push_str(key.unwrap_or(line));
         uncommented.push('\n');
     }
-    assert_eq!(shown, 48, "the example shows every key that has a default");
+    assert_eq!(shown, 46, "the example shows every key that has a default");
     let (minimal, _) = shipped("truemirror.minimal.toml");
     let defaults = Config::load(&minimal).unwrap();
     assert_eq!(

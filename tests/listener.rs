@@ -18,7 +18,6 @@ use std::time::Duration;
 use bytes::{Buf, Bytes, BytesMut};
 use kafka_protocol::messages as theirs;
 use kafka_protocol::protocol::{Decodable, Encodable, HeaderVersion, StrBytes};
-use prometheus::TextEncoder;
 use rdkafka::ClientConfig;
 use rdkafka::consumer::{BaseConsumer, Consumer};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -247,8 +246,7 @@ impl Listening {
 
     /// Rejections by their reasons.
     fn rejected(&self) -> BTreeMap<String, u64> {
-        let families = self.metrics.registry().gather();
-        let text = TextEncoder::new().encode_to_string(&families).unwrap();
+        let text = self.metrics.text().unwrap();
         let counted = text.lines().filter_map(|line| {
             let rest = line.strip_prefix("truemirror_listener_rejected_total{reason=\"")?;
             let (reason, count) = rest.split_once("\"} ")?;

@@ -14,7 +14,6 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Buf;
-use prometheus::TextEncoder;
 use proptest::prelude::*;
 use proptest::strategy::ValueTree as _;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -635,9 +634,7 @@ async fn no_bytes_before_a_login_do_anything_but_end_the_connection() {
     let peter = listening.logged_in("peter", PASSWORD, false).await.unwrap();
     let read = peter.call(&ReadMirrorStatesRequest::default(), SOON).await;
     assert!(read.is_ok());
-    let text = TextEncoder::new()
-        .encode_to_string(&listening.metrics.registry().gather())
-        .unwrap();
+    let text = listening.metrics.text().unwrap();
     assert!(!text.contains(PASSWORD));
 }
 

@@ -322,7 +322,6 @@ fn elsewhere(
 
 #[cfg(test)]
 mod tests {
-    use prometheus::TextEncoder;
 
     use super::*;
 
@@ -387,9 +386,7 @@ mod tests {
             &brokers,
             Duration::from_millis(1_500),
         );
-        let text = TextEncoder::new()
-            .encode_to_string(&metrics.registry().gather())
-            .unwrap();
+        let text = metrics.text().unwrap();
         for line in [
             "truemirror_group_members 2\n",
             "truemirror_group_generation 7\n",

@@ -111,7 +111,7 @@ fn read_destination(section: Section<'_>) -> Destination {
             client_id: section.text("client_id", "truemirror").text,
             request_timeout: section.duration("request_timeout", Duration::from_secs(30)),
             connect_timeout: section.duration("connect_timeout", Duration::from_secs(10)),
-            socket_buffer_bytes: u32::try_from(section.size("socket_buffer", 1 << 20)).unwrap_or(0),
+            socket_buffer_bytes: u32::try_from(section.size("socket_buffer", -1)).ok(),
         },
         security: read_security(section.section("security")),
         takeover: read_takeover(section.section("takeover")),
@@ -502,6 +502,7 @@ fn read_fetch(section: Section<'_>, request_timeout: Duration) -> Fetch {
         fetchers_per_broker: usize::try_from(fetchers).unwrap_or(1),
         max_bytes: section.size("max_bytes", 4 << 20),
         partition_max_bytes: section.size("partition_max_bytes", 1 << 20),
+        has_fixed_sizes: section.has("max_bytes") || section.has("partition_max_bytes"),
         min_bytes: section.size("min_bytes", 1),
         max_wait: section.duration("max_wait", Duration::from_millis(500)),
         max_bytes_per_second: read_rate(&section),
@@ -539,6 +540,7 @@ fn read_append(section: Section<'_>) -> Append {
             &[("1", Acks::Leader), ("\"all\"", Acks::All)],
         ),
         max_in_flight: usize::try_from(max_in_flight).unwrap_or(1),
+        back_off: section.flag("back_off", true),
         max_bytes_per_second: read_rate(&section),
     };
     section.finish();

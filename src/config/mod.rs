@@ -88,8 +88,8 @@ pub struct Connection {
     pub request_timeout: Duration,
     /// Time limit of connecting, with TLS and login.
     pub connect_timeout: Duration,
-    /// Size of the send buffer and of the receive buffer.
-    pub socket_buffer_bytes: u32,
+    /// Size of the send buffer and of the receive buffer. Without it the system adapts both to the distance.
+    pub socket_buffer_bytes: Option<u32>,
 }
 
 /// `[listener]`
@@ -259,18 +259,37 @@ pub struct Quotas {
 /// `[mirror.fetch]`
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Fetch {
-    /// Connections to each source broker.
+    /// Long polls at each source broker.
     pub fetchers_per_broker: usize,
     /// Maximum bytes of an answer.
     pub max_bytes: i32,
     /// Maximum bytes of one partition in an answer, at most `max_bytes`.
     pub partition_max_bytes: i32,
+    /// The file names `max_bytes` or `partition_max_bytes`. Both then limit the answers for a backlog, too.
+    pub has_fixed_sizes: bool,
     /// A broker delays its answer until it has this many bytes, at most for `max_wait`.
     pub min_bytes: i32,
     /// Maximum delay of an answer, below the request timeout.
     pub max_wait: Duration,
     /// Maximum bytes that this process fetches in a second. Default: no limit.
     pub max_bytes_per_second: Option<usize>,
+}
+
+impl Fetch {
+    /// The sizes of an answer and of a partition in it, with at most `bytes`.
+    pub fn sizes(&self, bytes: usize) -> (usize, usize) {
+        let at_most = |limit| usize::try_from(limit).unwrap_or(bytes).min(bytes).max(1);
+        (at_most(self.max_bytes), at_most(self.partition_max_bytes))
+    }
+
+    /// The same for the backlog of some partitions.
+    pub fn backlog_sizes(&self, bytes: usize, partitions: usize) -> (usize, usize) {
+        let (max_bytes, partition_bytes) = self.sizes(bytes);
+        if self.has_fixed_sizes {
+            return (max_bytes, partition_bytes);
+        }
+        (bytes, partition_bytes.max(bytes / partitions.max(1)))
+    }
 }
 
 /// `[mirror.append]`
@@ -280,6 +299,8 @@ pub struct Append {
     pub acks: Acks,
     /// Produce requests in flight per partition, 1 to 5: a broker remembers five batches per producer.
     pub max_in_flight: usize,
+    /// Appends a backlog more slowly while the destination answers late.
+    pub back_off: bool,
     /// Maximum bytes that this process appends in a second. Default: no limit.
     pub max_bytes_per_second: Option<usize>,
 }

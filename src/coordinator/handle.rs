@@ -736,9 +736,7 @@ mod tests {
         let answers = handle.write(&mirror, writes.to_vec()).await;
         assert_eq!(answers.len(), 2);
         assert!(answers.iter().all(Result::is_err), "{answers:?}");
-        let text = prometheus::TextEncoder::new()
-            .encode_to_string(&metrics.registry().gather())
-            .unwrap();
+        let text = metrics.text().unwrap();
         let counted = "truemirror_state_writes_total{outcome=\"unavailable\"} 2\n";
         assert!(text.contains(counted), "{text}");
         assert_eq!(handle.ready_partitions(), 1);

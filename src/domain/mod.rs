@@ -6,9 +6,11 @@ pub mod address;
 pub mod align;
 pub mod append;
 pub mod assign;
+pub mod back_off;
 pub mod desired;
 #[cfg(test)]
 mod dice;
+pub mod distance;
 pub mod drill;
 pub mod error_chain;
 pub mod forecast;

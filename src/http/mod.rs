@@ -24,7 +24,6 @@ use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper::{Method, Request, Response, StatusCode};
 use hyper_util::rt::{TokioIo, TokioTimer};
-use prometheus::{Encoder, TextEncoder};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Mutex;
@@ -282,9 +281,7 @@ impl Endpoint {
                 let sources = self.sources.clone();
                 self.off_thread(METRICS_TEXT, move || {
                     (sources.refresh)();
-                    let mut bytes = Vec::new();
-                    TextEncoder::new().encode(&sources.metrics.registry().gather(), &mut bytes)?;
-                    Ok(bytes)
+                    Ok(sources.metrics.text()?.into_bytes())
                 })
                 .await
             }

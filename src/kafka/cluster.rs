@@ -108,7 +108,7 @@ impl ClusterOptions {
             client_id: connection.client_id.clone(),
             connect_timeout: connection.connect_timeout,
             request_timeout: connection.request_timeout,
-            socket_buffer_bytes: Some(connection.socket_buffer_bytes),
+            socket_buffer_bytes: connection.socket_buffer_bytes,
             ..Self::new(side, servers.iter().map(Address::to_string).collect())
         }
     }
@@ -512,11 +512,9 @@ impl Inner {
 
     fn absorb(&self, metadata: &Metadata, everything: bool) {
         self.leaders.send_if_modified(|leaders| {
-            let mut newest = (**leaders).clone();
-            newest.absorb(metadata, everything);
-            let changed = newest != **leaders;
+            let changed = leaders.lacks(metadata, everything);
             if changed {
-                *leaders = Arc::new(newest);
+                Arc::make_mut(leaders).absorb(metadata, everything);
             }
             changed
         });

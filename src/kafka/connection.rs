@@ -125,6 +125,7 @@ struct Handle {
 pub struct Connection {
     handle: Arc<Handle>,
     versions: Arc<Versions>,
+    round_trip: Duration,
 }
 
 impl fmt::Debug for Connection {
@@ -176,10 +177,12 @@ impl Connection {
             options,
             peer,
         });
+        let asked_at = Instant::now();
         let versions = negotiate(&handle, timeout).await?;
         Ok(Self {
             handle,
             versions: Arc::new(versions),
+            round_trip: asked_at.elapsed(),
         })
     }
 
@@ -293,6 +296,7 @@ impl Connection {
         WeakConnection {
             handle: Arc::downgrade(&self.handle),
             versions: Arc::clone(&self.versions),
+            round_trip: self.round_trip,
             ended: self.handle.shared.ended.clone(),
         }
     }
@@ -359,6 +363,19 @@ impl Connection {
         self.handle.shared.state().throttling
     }
 
+    /// Sends a request that needs no right and no work of the broker.
+    ///
+    /// # Errors
+    /// If the broker does not answer.
+    pub async fn ping(&self, timeout: Duration) -> Result<(), RequestError> {
+        self.call(&versions_request(), timeout).await.map(drop)
+    }
+
+    /// The time that the first request took.
+    pub fn round_trip(&self) -> Duration {
+        self.round_trip
+    }
+
     /// The address of the other side, for logs.
     pub fn peer(&self) -> &str {
         &self.handle.peer
@@ -374,6 +391,7 @@ impl Connection {
 pub(super) struct WeakConnection {
     handle: Weak<Handle>,
     versions: Arc<Versions>,
+    round_trip: Duration,
     ended: CancellationToken,
 }
 
@@ -383,6 +401,7 @@ impl WeakConnection {
         Some(Connection {
             handle: self.handle.upgrade()?,
             versions: Arc::clone(&self.versions),
+            round_trip: self.round_trip,
         })
     }
 
@@ -506,14 +525,18 @@ impl Handle {
     }
 }
 
+fn versions_request() -> ApiVersionsRequest {
+    ApiVersionsRequest {
+        client_software_name: "truemirror".into(),
+        client_software_version: env!("CARGO_PKG_VERSION").into(),
+    }
+}
+
 /// Asks for the broker's versions. A broker that does not support our version of ApiVersions answers in version 0 with
 /// UNSUPPORTED_VERSION (35), usually with its range (KIP-511). Then the request is sent again in a version that the broker
 /// supports.
 async fn negotiate(handle: &Handle, timeout: Duration) -> Result<Versions, RequestError> {
-    let request = ApiVersionsRequest {
-        client_software_name: "truemirror".into(),
-        client_software_version: env!("CARGO_PKG_VERSION").into(),
-    };
+    let request = versions_request();
     let (min, max) = (
         *ApiVersionsRequest::VERSIONS.start(),
         *ApiVersionsRequest::VERSIONS.end(),

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
+use tokio::io::BufReader;
 use tokio::time::timeout;
 use tokio_util::task::TaskTracker;
 
@@ -13,6 +14,9 @@ use super::connection::{Connection, ConnectionOptions, LostReason, RequestError}
 use super::login::{Login, log_in};
 use crate::config::Security;
 use crate::security::{TlsClient, Told};
+
+/// Without a buffer, rustls makes a system call for every 4 KiB.
+const TLS_READ_BYTES: usize = 64 * 1024;
 
 /// How connections are secured: with TLS or not, with a login or not. Cheap to clone. Clones share the certificate files and the
 /// pauses after refused logins.
@@ -129,7 +133,7 @@ impl Connect for TlsOver {
         address: &'a Address,
     ) -> BoxFuture<'a, Result<BoxStream, ConnectError>> {
         Box::pin(async move {
-            let stream = self.tcp.connect(address).await?;
+            let stream = BufReader::with_capacity(TLS_READ_BYTES, self.tcp.connect(address).await?);
             let after = self.tcp.connect_timeout;
             let secured = timeout(after, self.tls.connect(&address.host, stream)).await;
             match secured {

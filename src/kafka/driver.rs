@@ -293,7 +293,12 @@ async fn read_frame(
     };
     let length = checked_length(prefix, limit).map_err(LostReason::Length)?;
     fill(read, buffer, length, expected.max(READ_BYTES)).await?;
-    Ok(buffer.split_to(length).freeze())
+    let frame = buffer.split_to(length).freeze();
+    if length > READ_BYTES {
+        // An idle connection must not keep the memory of its last large frame.
+        *buffer = BytesMut::from(&**buffer);
+    }
+    Ok(frame)
 }
 
 /// Names the protocol that begins with these bytes, if they cannot begin a Kafka frame.

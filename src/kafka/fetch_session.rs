@@ -4,6 +4,9 @@
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
+use indexmap::IndexMap;
+use rustc_hash::FxBuildHasher;
+
 use crate::domain::types::{LeaderEpoch, TopicId, TopicPartition};
 use crate::wire::api::fetch::{FetchPartition, FetchRequest, FetchTopic, ForgottenTopic};
 use crate::wire::error_code::ErrorCode;
@@ -45,7 +48,7 @@ pub struct FetchLimits {
 pub struct FetchSession {
     id: i32,
     epoch: i32,
-    sent: HashMap<TopicPartition, Wanted>,
+    sent: IndexMap<TopicPartition, Wanted, FxBuildHasher>,
     names: HashMap<TopicId, Arc<str>>,
 }
 
@@ -56,26 +59,28 @@ impl FetchSession {
         if self.epoch == 0 {
             self.reset();
         }
-        let mut topics: HashMap<Arc<str>, FetchTopic> = HashMap::new();
+        let mut topics: Vec<FetchTopic> = Vec::new();
         for one in wanted {
             if self.sent.get(&one.partition) == Some(one) {
                 continue;
             }
-            let topic = topics
-                .entry(Arc::clone(&one.partition.topic))
-                .or_insert_with(|| FetchTopic {
-                    topic: Arc::clone(&one.partition.topic),
-                    topic_id: one.topic_id,
-                    ..FetchTopic::default()
-                });
-            topic.partitions.push(FetchPartition {
+            let partition = FetchPartition {
                 partition: one.partition.partition,
                 current_leader_epoch: one.current_leader_epoch,
                 fetch_offset: one.fetch_offset,
                 last_fetched_epoch: one.last_fetched_epoch,
                 partition_max_bytes: one.partition_max_bytes,
                 ..FetchPartition::default()
-            });
+            };
+            // The order decides which partitions fill the answer, so a topic may stand in the request several times.
+            match topics.last_mut() {
+                Some(last) if last.topic == one.partition.topic => last.partitions.push(partition),
+                _ => topics.push(FetchTopic {
+                    topic: Arc::clone(&one.partition.topic),
+                    topic_id: one.topic_id,
+                    partitions: vec![partition],
+                }),
+            }
             self.names
                 .insert(one.topic_id, Arc::clone(&one.partition.topic));
             self.sent.insert(one.partition.clone(), one.clone());
@@ -110,7 +115,7 @@ impl FetchSession {
             isolation_level: i8::from(limits.read_committed),
             session_id: self.id,
             session_epoch: self.epoch,
-            topics: topics.into_values().collect(),
+            topics,
             forgotten_topics_data: forgotten.into_values().collect(),
             ..FetchRequest::default()
         }

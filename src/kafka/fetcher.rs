@@ -15,11 +15,17 @@ use crate::wire::error_code::ErrorCode;
 /// The largest possible batch: `max.message.bytes` is an int, and a batch must fit into a frame.
 const BATCH_LIMIT_BYTES: usize = 256 * 1024 * 1024;
 
+/// The session epoch of a request without a session.
+const NO_SESSION: i32 = -1;
+
 /// The session of one fetcher with its broker.
 #[derive(Debug, Default)]
 pub struct Fetcher {
     connection: Option<Connection>,
     session: FetchSession,
+    has_no_session: bool,
+    /// The pauses of the connection that `take_throttled` has returned.
+    throttled: Duration,
 }
 
 /// The part of an answer about one partition.
@@ -101,11 +107,24 @@ impl FetchFault {
 }
 
 impl Fetcher {
-    /// The sum of the pauses that the broker has asked for on the present connection.
-    pub fn throttled(&self) -> Duration {
-        self.connection
-            .as_ref()
-            .map_or(Duration::ZERO, |connection| connection.throttling().total)
+    /// A fetcher whose partitions change with each request. A broker has room for a limited number of sessions.
+    pub fn without_session() -> Self {
+        Self {
+            has_no_session: true,
+            ..Self::default()
+        }
+    }
+
+    /// The pauses that the broker has asked for since the last call.
+    pub fn take_throttled(&mut self) -> Duration {
+        let connection = self.connection.as_ref();
+        let total = connection.map_or(Duration::ZERO, |connection| connection.throttling().total);
+        total.saturating_sub(std::mem::replace(&mut self.throttled, total))
+    }
+
+    /// The time of the first request on the present connection.
+    pub fn round_trip(&self) -> Option<Duration> {
+        self.connection.as_ref().map(Connection::round_trip)
     }
 
     /// Sends one Fetch. Returns the fetcher together with the answer.
@@ -152,7 +171,10 @@ impl Fetcher {
             self.connection = Some(connection.clone());
         }
         let response = loop {
-            let request = self.session.request(wanted, limits);
+            let mut request = self.session.request(wanted, limits);
+            if self.has_no_session {
+                request.session_epoch = NO_SESSION;
+            }
             let response = connection
                 .enqueue_fetch(&request, self.session.is_by_name(), timeout)
                 .await

@@ -176,6 +176,18 @@ impl Leaders {
         Some((partition.leader?, partition.leader_epoch))
     }
 
+    /// True if `absorb` would change anything.
+    pub(super) fn lacks(&self, metadata: &Metadata, everything: bool) -> bool {
+        let is_known = |(name, answer): (&Arc<str>, &TopicMetadata)| {
+            self.topics
+                .get(name)
+                .is_some_and(|known| answer.clone().newer_of(known) == *known)
+        };
+        self.brokers != metadata.brokers
+            || (everything && self.topics.len() != metadata.topics.len())
+            || !metadata.topics.iter().all(is_known)
+    }
+
     /// Adds an answer. `everything` means that the request was for all topics: topics that the answer does not contain are then
     /// removed.
     pub fn absorb(&mut self, metadata: &Metadata, everything: bool) {

@@ -27,6 +27,8 @@ pub enum Lane {
     Fetch(u16),
     /// Appends of one lane of the data path.
     Produce(u16),
+    /// Requests that measure how quickly a broker answers.
+    Probe,
     /// Control records for holes, and the questions for end offsets that belong to them.
     Markers,
     /// Long series of control records, so that they do not delay short ones.

@@ -1,100 +1,172 @@
-//! The series of single partitions. Must not keep series of a partition that has left.
+//! The series that every partition has. Must not keep series of a partition that has left.
+//!
+//! The crate prometheus keeps name, help and labels with each series, and copies the labels at each scrape. With thousands of partitions
+//! this would be most of the memory of the process. Here a partition has its labels once.
 
-use prometheus::{Gauge, IntCounter, IntGauge};
+use std::collections::BTreeMap;
+use std::fmt::{self, Display, Write};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use super::Metrics;
+use prometheus::core::{Atomic, AtomicF64, AtomicI64, AtomicU64, Number};
+
+use super::{Metrics, OF_PARTITIONS};
 use crate::domain::state::PartitionState;
 use crate::domain::types::TopicPartition;
 
-/// The metrics of one partition, looked up once.
-#[derive(Clone, Debug)]
-pub struct PartitionMetrics {
-    state: IntGauge,
-    /// Offsets from the destination's high watermark to the source's last stable offset.
-    pub lag_records: IntGauge,
-    /// Offsets from the source's last stable offset to its high watermark.
-    pub undecided_records: IntGauge,
-    /// Seconds the copy is behind.
-    pub lag_seconds: Gauge,
-    /// Records appended and acknowledged.
-    pub records_mirrored: IntCounter,
-    /// Bytes of batches appended and acknowledged.
-    pub bytes_mirrored: IntCounter,
-    /// Batches appended and acknowledged.
-    pub batches_mirrored: IntCounter,
-    /// Damaged batches from the source.
-    pub corrupt_batches: IntCounter,
-    /// Offsets filled.
-    pub offsets_filled: IntCounter,
-    /// Offsets that the source removed before the copy.
-    pub gap_offsets: IntCounter,
+/// The name and the help of a metric, and its value for a partition. A name that ends with `_total` is a counter.
+pub(super) type Row = (
+    &'static str,
+    &'static str,
+    fn(&PartitionNumbers) -> Option<&dyn Display>,
+);
+
+/// The value of a series.
+#[derive(Debug)]
+pub struct Value<P>(P);
+
+impl<P: Atomic> Value<P> {
+    /// Reads the value.
+    pub fn get(&self) -> P::T {
+        self.0.get()
+    }
+
+    /// Sets a gauge.
+    pub fn set(&self, value: P::T) {
+        self.0.set(value);
+    }
+
+    /// Raises a counter.
+    pub fn inc_by(&self, more: P::T) {
+        self.0.inc_by(more);
+    }
 }
 
-impl PartitionMetrics {
+impl<P: Atomic> Default for Value<P> {
+    fn default() -> Self {
+        Self(P::new(P::T::from_i64(0)))
+    }
+}
+
+impl<P: Atomic<T: Display>> Display for Value<P> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.get().fmt(f)
+    }
+}
+
+/// The handle of a partition's series.
+pub type PartitionMetrics = Arc<PartitionNumbers>;
+
+/// The values of a partition's series.
+#[derive(Debug, Default)]
+#[expect(missing_docs, reason = "the table of the metrics has the help")]
+pub struct PartitionNumbers {
+    labels: String,
+    pub(super) state: Value<AtomicI64>,
+    pub lag_records: Value<AtomicI64>,
+    pub undecided_records: Value<AtomicI64>,
+    pub lag_seconds: Value<AtomicF64>,
+    pub records_mirrored: Value<AtomicU64>,
+    pub bytes_mirrored: Value<AtomicU64>,
+    pub batches_mirrored: Value<AtomicU64>,
+    pub corrupt_batches: Value<AtomicU64>,
+    pub offsets_filled: Value<AtomicU64>,
+    pub gap_offsets: Value<AtomicU64>,
+    pub(super) verified_offset: Value<AtomicI64>,
+    pub(super) verified_timestamp_seconds: Value<AtomicI64>,
+}
+
+impl PartitionNumbers {
     /// Sets the number of `state`.
     pub fn set_state(&self, state: PartitionState) {
         self.state.set(i64::from(state.number()));
     }
+
+    /// Records that the records below `offset` were equal at this time, in seconds since 1970.
+    pub fn verified(&self, offset: i64, seconds: i64) {
+        self.verified_offset.set(offset);
+        self.verified_timestamp_seconds.set(seconds);
+    }
+
+    pub(super) fn if_verified(&self) -> Option<&Self> {
+        (self.verified_timestamp_seconds.get() > 0).then_some(self)
+    }
+}
+
+type ByMirror = BTreeMap<(String, TopicPartition), PartitionMetrics>;
+
+/// The series of all partitions.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Table(Arc<Mutex<ByMirror>>);
+
+impl Table {
+    fn lock(&self) -> MutexGuard<'_, ByMirror> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(super) fn remove_mirror(&self, mirror: &str) {
+        self.lock().retain(|(name, _), _| name != mirror);
+    }
+
+    /// Writes all series in the text format of Prometheus.
+    pub(super) fn write(&self, text: &mut String) -> fmt::Result {
+        let partitions: Vec<_> = self.lock().values().cloned().collect();
+        for (name, help, value) in OF_PARTITIONS {
+            let series = partitions
+                .iter()
+                .filter_map(|one| Some((&one.labels, value(one)?)));
+            for (place, (labels, value)) in series.enumerate() {
+                if place == 0 {
+                    let kind = if name.ends_with("_total") {
+                        "counter"
+                    } else {
+                        "gauge"
+                    };
+                    writeln!(text, "# HELP {name} {help}\n# TYPE {name} {kind}")?;
+                }
+                writeln!(text, "{name}{labels} {value}")?;
+            }
+        }
+        Ok(())
+    }
+}
+
+fn escaped(label: &str) -> String {
+    label
+        .replace('\\', r"\\")
+        .replace('"', "\\\"")
+        .replace('\n', r"\n")
 }
 
 impl Metrics {
-    /// Creates the series of one partition and returns their handles.
+    /// The series of a partition. The first call creates them.
     pub fn partition(&self, mirror: &str, partition: &TopicPartition) -> PartitionMetrics {
-        let number = partition.partition.to_string();
-        let labels = [mirror, &*partition.topic, number.as_str()];
-        PartitionMetrics {
-            state: self.partition_state.with_label_values(&labels),
-            lag_records: self.lag_records.with_label_values(&labels),
-            undecided_records: self.undecided_records.with_label_values(&labels),
-            lag_seconds: self.lag_seconds.with_label_values(&labels),
-            records_mirrored: self.records_mirrored.with_label_values(&labels),
-            bytes_mirrored: self.bytes_mirrored.with_label_values(&labels),
-            batches_mirrored: self.batches_mirrored.with_label_values(&labels),
-            corrupt_batches: self.corrupt_batches.with_label_values(&labels),
-            offsets_filled: self.offsets_filled.with_label_values(&labels),
-            gap_offsets: self.gap_offsets.with_label_values(&labels),
-        }
+        let key = (mirror.to_owned(), partition.clone());
+        let (mirror, index, topic) = (
+            escaped(mirror),
+            partition.partition,
+            escaped(&partition.topic),
+        );
+        let numbers = Arc::new(PartitionNumbers {
+            labels: format!(r#"{{mirror="{mirror}",partition="{index}",topic="{topic}"}}"#),
+            ..PartitionNumbers::default()
+        });
+        Arc::clone(self.of_partitions.lock().entry(key).or_insert(numbers))
     }
 
     /// Removes the series of a partition. Remaining handles have no effect.
     pub fn remove_partition(&self, mirror: &str, partition: &TopicPartition) {
-        let number = partition.partition.to_string();
-        let labels = [mirror, &*partition.topic, number.as_str()];
+        self.of_partitions
+            .lock()
+            .remove(&(mirror.to_owned(), partition.clone()));
+        self.no_open_transaction(mirror, partition);
+        let labels = [mirror, &partition.topic, &partition.partition.to_string()];
         // A missing series is harmless.
-        self.partition_state.remove_label_values(&labels).ok();
-        self.lag_records.remove_label_values(&labels).ok();
-        self.undecided_records.remove_label_values(&labels).ok();
-        self.lag_seconds.remove_label_values(&labels).ok();
-        self.records_mirrored.remove_label_values(&labels).ok();
-        self.bytes_mirrored.remove_label_values(&labels).ok();
-        self.batches_mirrored.remove_label_values(&labels).ok();
-        self.corrupt_batches.remove_label_values(&labels).ok();
-        self.offsets_filled.remove_label_values(&labels).ok();
-        self.gap_offsets.remove_label_values(&labels).ok();
-        self.open_transaction_seconds
-            .remove_label_values(&labels)
-            .ok();
         self.uncertain.remove_label_values(&labels).ok();
-        self.verified_offset.remove_label_values(&labels).ok();
-        self.verified_timestamp_seconds
-            .remove_label_values(&labels)
-            .ok();
-    }
-
-    /// Records that the records below `offset` were equal at this time, in seconds since 1970.
-    pub fn verified(&self, mirror: &str, partition: &TopicPartition, offset: i64, seconds: i64) {
-        let number = partition.partition.to_string();
-        let labels = [mirror, &partition.topic, number.as_str()];
-        self.verified_offset.with_label_values(&labels).set(offset);
-        self.verified_timestamp_seconds
-            .with_label_values(&labels)
-            .set(seconds);
     }
 
     /// Removes the series of an open transaction.
     pub fn no_open_transaction(&self, mirror: &str, partition: &TopicPartition) {
-        let number = partition.partition.to_string();
-        let labels = [mirror, &partition.topic, number.as_str()];
+        let labels = [mirror, &partition.topic, &partition.partition.to_string()];
         self.open_transaction_seconds
             .remove_label_values(&labels)
             .ok();

@@ -1,13 +1,14 @@
 //! Lanes to the destination brokers. A lane is one connection, on which Produce requests of many partitions are in flight. Must not decide
 //! where a batch belongs; the append machine of its partition has done that.
 
-use std::collections::{HashMap, VecDeque};
+use std::collections::{BTreeSet, HashMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
 use super::partition::{Partition, PartitionKey};
 use super::queue::Next;
 use crate::domain::append::{Answer, Send};
+use crate::domain::back_off::BackOff;
 use crate::domain::types::{BrokerId, TopicId, TopicPartition};
 use crate::kafka::append::classify;
 use crate::kafka::connection::Connection;
@@ -26,6 +27,9 @@ pub(super) const LANE_DEPTH: usize = 8;
 /// The maximum size of the records in one Produce request. A larger batch goes alone.
 pub(super) const REQUEST_BYTES: usize = 4 * 1024 * 1024;
 
+/// A partition with more queued bytes has a backlog, even if all its records are fetched.
+const BACKLOG_BYTES: usize = 256 * 1024;
+
 /// The key of a lane.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub(super) struct LaneKey {
@@ -43,6 +47,49 @@ pub(super) struct ProduceLane {
     pub(super) in_flight: usize,
     /// Partitions that may have something to send.
     pub(super) listed: VecDeque<PartitionKey>,
+    /// The same for partitions with a backlog. They come last, and only as fast as `back_off` allows. The oldest answer of the source is
+    /// appended first, because its memory is free only after its last batch.
+    behind: BTreeSet<(u64, PartitionKey)>,
+    pub(super) back_off: BackOff,
+    pub(super) probing: bool,
+}
+
+impl ProduceLane {
+    pub(super) fn list(&mut self, key: PartitionKey, partition: &mut Partition) {
+        partition.listed = true;
+        let is_behind = partition.unfetched() > 0 || partition.queue.bytes() > BACKLOG_BYTES;
+        match partition.queue.front() {
+            // A failover does not back off.
+            Some(Next::Batch(first))
+                if is_behind && partition.is_copied() && partition.life.prefix().is_none() =>
+            {
+                self.behind.insert((first.held.serial, key));
+            }
+            _ => self.listed.push_back(key),
+        }
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.listed.is_empty() && self.behind.is_empty()
+    }
+
+    /// Removes the partition that has the next turn.
+    pub(super) fn pop(&mut self) -> Option<PartitionKey> {
+        self.listed
+            .pop_front()
+            .or_else(|| Some(self.behind.pop_first()?.1))
+    }
+}
+
+/// A Produce request that has ended.
+#[derive(Debug)]
+pub(super) struct Produced {
+    pub(super) lane: LaneKey,
+    pub(super) backlog_bytes: usize,
+    pub(super) took: Duration,
+    pub(super) outcomes: Vec<(Sent, Outcome)>,
+    /// Why there is no answer, as a metric's label.
+    pub(super) lost: Option<&'static str>,
 }
 
 /// A batch in a request.
@@ -63,6 +110,8 @@ pub(super) struct RequestDraft {
     topics: HashMap<Arc<str>, TopicProduceData>,
     pub(super) sent: Vec<Sent>,
     pub(super) bytes: usize,
+    /// The part of `bytes` that belongs to partitions with a backlog.
+    pub(super) backlog_bytes: usize,
 }
 
 impl RequestDraft {

@@ -3,10 +3,11 @@
 use std::sync::Arc;
 
 use futures::FutureExt;
+use tokio::time::Instant;
 use tracing::{debug, info};
 
 use super::appender::{
-    LANE_DEPTH, LaneKey, Outcome, REQUEST_BYTES, RequestDraft, Sent, outcomes, remedy,
+    LANE_DEPTH, LaneKey, Outcome, Produced, REQUEST_BYTES, RequestDraft, outcomes, remedy,
 };
 use super::lifecycle::to;
 use super::markers::Fillers;
@@ -316,7 +317,7 @@ impl Mirror {
         );
     }
 
-    fn lane_of(&self, key: PartitionKey) -> Option<LaneKey> {
+    pub(super) fn lane_of(&self, key: PartitionKey) -> Option<LaneKey> {
         let partition = self.partitions.get(&key)?;
         let (broker, _) = partition.leader?;
         let lanes = match self.parts.config.append.acks {
@@ -344,8 +345,7 @@ impl Mirror {
         {
             return;
         }
-        partition.listed = true;
-        self.lanes.entry(lane).or_default().listed.push_back(key);
+        self.lanes.entry(lane).or_default().list(key, partition);
         self.eager_lanes.insert(lane);
     }
 
@@ -360,7 +360,7 @@ impl Mirror {
         let Some(lane) = self.lanes.get_mut(&lane_key) else {
             return;
         };
-        if lane.listed.is_empty() {
+        if lane.is_empty() {
             return;
         }
         let Some(connection) = lane.connection.clone() else {
@@ -421,11 +421,21 @@ impl Mirror {
         let Some(lane) = self.lanes.get_mut(&lane_key) else {
             return (normal, replicated);
         };
-        for _ in 0..lane.listed.len() {
-            if normal.bytes.saturating_add(replicated.bytes) >= request_bytes {
+        let backlog_bytes = request_bytes.min(lane.back_off.request_bytes(self.begun.elapsed()));
+        let mut again = Vec::new();
+        loop {
+            let is_backlog = lane.listed.is_empty();
+            let request_bytes = if is_backlog {
+                backlog_bytes
+            } else {
+                request_bytes
+            };
+            // The last quarter of a request is too small for a joined batch.
+            let drafted = normal.bytes.saturating_add(replicated.bytes);
+            if drafted >= request_bytes - request_bytes / 4 {
                 break;
             }
-            let Some(key) = lane.listed.pop_front() else {
+            let Some(key) = lane.pop() else {
                 break;
             };
             let Some(partition) = self.partitions.get_mut(&key) else {
@@ -460,7 +470,12 @@ impl Mirror {
             if !partition.machine.admits(&span, now_ms) {
                 continue;
             }
-            let span = partition.join_next(&mut self.budget, lane_key.broker, span, request_bytes);
+            let span = partition.join_next(
+                &mut self.budget,
+                lane_key.broker,
+                span,
+                request_bytes - drafted,
+            );
             match partition.machine.append(&span, now_ms) {
                 Ok(send) => {
                     let draft = if send.acks_all {
@@ -469,17 +484,24 @@ impl Mirror {
                         &mut normal
                     };
                     draft.add(key, partition, send);
+                    if is_backlog {
+                        draft.backlog_bytes = draft.backlog_bytes.saturating_add(span.size_bytes);
+                    }
                     partition.queue.send();
                     if partition
                         .queue
                         .next_span()
                         .is_some_and(|next| partition.machine.admits(&next, now_ms))
                     {
-                        partition.listed = true;
-                        lane.listed.push_back(key);
+                        again.push(key);
                     }
                 }
                 Err(effect) => self.effects.push_back((key, partition.generation, effect)),
+            }
+        }
+        for key in again {
+            if let Some(partition) = self.partitions.get_mut(&key) {
+                lane.list(key, partition);
             }
         }
         for (key, hole) in holes {
@@ -497,16 +519,15 @@ impl Mirror {
         };
         lane.in_flight = lane.in_flight.saturating_add(1);
         let timeout = self.parts.request_timeout;
+        let (backlog_bytes, sent_at) = (draft.backlog_bytes, Instant::now());
         self.append_pace.count(draft.bytes);
+        lane.back_off.sent(backlog_bytes);
         let (request, sent) = draft.finish(acks, timeout);
         let pending = connection.enqueue_produce(&request, timeout);
         self.asked.push(
             async move {
-                match pending.await {
-                    Ok(response) => {
-                        let outcomes = outcomes(&sent, response);
-                        Event::Produced { lane: lane_key, outcomes: sent.into_iter().zip(outcomes).collect(), lost: None }
-                    }
+                let (outcomes, lost) = match pending.await {
+                    Ok(response) => (outcomes(&sent, response), None),
                     Err(error) => {
                         debug!(broker = %lane_key.broker, error = %chain(&error), "append was not answered");
                         let lost = match error {
@@ -514,23 +535,35 @@ impl Mirror {
                             _ => "connection",
                         };
                         let unknown = Outcome { answer: Answer::Lost, code: ErrorCode::NONE, words: None };
-                        let outcomes = sent.into_iter().map(|one| (one, unknown.clone())).collect();
-                        Event::Produced { lane: lane_key, outcomes, lost: Some(lost) }
+                        (vec![unknown; sent.len()], Some(lost))
                     }
-                }
+                };
+                let outcomes = sent.into_iter().zip(outcomes).collect();
+                Event::Produced(Produced { lane: lane_key, backlog_bytes, took: sent_at.elapsed(), outcomes, lost })
             }
             .boxed(),
         );
     }
 
-    pub(super) fn produced(
-        &mut self,
-        lane_key: LaneKey,
-        outcomes: Vec<(Sent, Outcome)>,
-        lost: Option<&'static str>,
-    ) {
+    pub(super) fn produced(&mut self, produced: Produced) {
+        let Produced {
+            lane: lane_key,
+            backlog_bytes,
+            took,
+            outcomes,
+            lost,
+        } = produced;
         if let Some(lane) = self.lanes.get_mut(&lane_key) {
             lane.in_flight = lane.in_flight.saturating_sub(1);
+            if let Some(pause) = lane
+                .back_off
+                .answered(backlog_bytes, took, self.begun.elapsed())
+            {
+                self.wake_in(pause, Alarm::Append(lane_key));
+            }
+        }
+        if backlog_bytes > 0 {
+            self.probe(lane_key);
         }
         if let Some(cause) = lost {
             self.parts
@@ -606,13 +639,14 @@ impl Mirror {
                         .with_label_values(&[self.name.as_str(), "destination"])
                         .inc();
                 }
+                lane.back_off.connected(connection.round_trip());
                 lane.connection = Some(connection);
             }
             Err(error) => {
                 debug!(mirror = %self.name, broker = %lane_key.broker, error = %chain(&error), "no connection to append");
                 self.parts.destination.request_refresh();
                 // The partitions of this lane look for their leader again.
-                for key in std::mem::take(&mut lane.listed) {
+                while let Some(key) = lane.pop() {
                     if let Some(partition) = self.partitions.get_mut(&key) {
                         partition.listed = false;
                         let effect = partition.machine.leader_moved();

@@ -89,7 +89,7 @@ impl Mirror {
         let (topic, index) = (Arc::clone(&partition.name.topic), partition.name.partition);
         let reading = &mut partition.queue.reading;
         if !matches!(error.fault, BatchFault::LegacyFormat { .. }) {
-            partition.metrics.corrupt_batches.inc();
+            partition.metrics.corrupt_batches.inc_by(1);
         }
         if matches!(error.fault, BatchFault::Crc { .. }) && reading.is_damaged() {
             tracing::warn!(

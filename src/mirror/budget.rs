@@ -14,6 +14,7 @@ pub(super) struct Budget {
     pools: HashMap<BrokerId, Arc<AtomicUsize>>,
     /// Bytes for brokers that lead no partition any more. They take up memory until the last of them is freed.
     left: Vec<Arc<AtomicUsize>>,
+    serial: u64,
 }
 
 /// Bytes that count against a broker's share until this value is dropped.
@@ -21,6 +22,8 @@ pub(super) struct Budget {
 pub(super) struct Held {
     pool: Arc<AtomicUsize>,
     bytes: usize,
+    /// Bytes that were held earlier have a lower number.
+    pub(super) serial: u64,
 }
 
 impl Drop for Held {
@@ -35,6 +38,7 @@ impl Budget {
             total_bytes,
             pools: HashMap::new(),
             left: Vec::new(),
+            serial: 0,
         }
     }
 
@@ -66,11 +70,36 @@ impl Budget {
         self.share_bytes().saturating_sub(held)
     }
 
+    /// The part of a share for the answers of all long polls. An idle long poll holds its memory all the time.
+    pub(super) fn poll_bytes(&self) -> usize {
+        self.share_bytes() / 16
+    }
+
+    /// The part of a share for the answers of all backlogs.
+    pub(super) fn backlog_bytes(&self) -> usize {
+        self.poll_bytes().saturating_mul(13)
+    }
+
+    /// True if the answer of a long poll leaves room for joined batches.
+    pub(super) fn has_room_for_poll(&self, broker: BrokerId, bytes: usize) -> bool {
+        self.free_bytes(broker) >= bytes.saturating_add(self.poll_bytes())
+    }
+
+    /// True if the answer for a backlog also leaves room for long polls.
+    pub(super) fn has_room_for_backlog(&self, broker: BrokerId, bytes: usize) -> bool {
+        self.has_room_for_poll(broker, bytes.saturating_add(self.poll_bytes()))
+    }
+
     /// Counts `bytes` against `broker`'s share, even beyond its size, because the bytes have already arrived.
     pub(super) fn hold(&mut self, broker: BrokerId, bytes: usize) -> Held {
         let pool = Arc::clone(self.pools.entry(broker).or_default());
         pool.fetch_add(bytes, Ordering::Relaxed);
-        Held { pool, bytes }
+        self.serial = self.serial.saturating_add(1);
+        Held {
+            pool,
+            bytes,
+            serial: self.serial,
+        }
     }
 
     /// The held bytes of all brokers.

@@ -11,6 +11,9 @@ use crate::domain::append::{Comparison, producer_id};
 use crate::domain::partition::{Incomparable, Life};
 use crate::domain::types::LeaderEpoch;
 
+/// The comparison with an empty copy reads no records, so more of them can share a round trip.
+const EMPTY_AT_ONCE: usize = 16;
+
 impl Mirror {
     pub(super) fn send_reads(&mut self) {
         for question in self
@@ -23,10 +26,17 @@ impl Mirror {
 
     pub(super) fn compare_next(&mut self) {
         for (pair, comparisons) in &mut self.to_compare {
-            while comparisons.running < COMPARED_AT_ONCE {
-                let Some((key, generation, end)) = comparisons.waiting.pop_front() else {
-                    break;
-                };
+            let at_once = |end| {
+                if end == 0 {
+                    EMPTY_AT_ONCE
+                } else {
+                    COMPARED_AT_ONCE
+                }
+            };
+            while let Some((key, generation, end)) = comparisons
+                .waiting
+                .pop_front_if(|(_, _, end)| comparisons.running < at_once(*end))
+            {
                 let partition = self
                     .partitions
                     .get(&key)

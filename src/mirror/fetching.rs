@@ -7,9 +7,12 @@ use std::time::Duration;
 use futures::FutureExt;
 use tokio::time::Instant;
 
+use super::backlog::Backlog;
 use super::budget::Held;
-use super::partition::PartitionKey;
+use super::partition::{Partition, PartitionKey};
 use super::{Alarm, Event, Mirror, leaders_of, reads};
+use crate::domain::desired::TopicSet;
+use crate::domain::distance::Distance;
 use crate::domain::error_chain::chain;
 use crate::domain::partition::{Cause, SourceEnds};
 use crate::domain::types::{BrokerId, LeaderEpoch, TopicPartition};
@@ -25,12 +28,8 @@ const DELAY: Duration = Duration::from_millis(200);
 /// The pause of a fetcher after an early answer that brought nothing.
 const EMPTY_PAUSE: Duration = Duration::from_millis(50);
 
-/// The wait of a fetch that leaves out a partition with a full queue. The queue may have room again at any moment.
+/// The wait of a long poll that leaves out a partition with a full queue or a backlog. The partition may return at any moment.
 const CROWDED_WAIT: Duration = Duration::from_millis(20);
-
-/// One Fetch may ask for this part of a broker's share of memory: one part is being appended, one is queued, one is on its way, and one is
-/// for joined batches.
-const SHARES: usize = 4;
 
 /// The key of a fetcher. A fetcher serves one destination broker, so that the frames that it holds are charged to this broker alone.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
@@ -77,15 +76,39 @@ pub(super) struct Asked {
     pub(super) epoch: LeaderEpoch,
 }
 
-/// A fetcher with its lane and its partitions.
+/// A Fetch that has ended.
+#[derive(Debug)]
+pub(super) struct Ended {
+    pub(super) key: FetcherKey,
+    pub(super) lane: Lane,
+    pub(super) fetcher: Fetcher,
+    pub(super) wanted: Vec<Asked>,
+    pub(super) took: Duration,
+    pub(super) outcome: Result<FetchOutcome, FetchFault>,
+}
+
+/// The partitions of a pair of leaders: their long poll and their backlog.
 #[derive(Debug)]
 pub(super) struct FetcherSeat {
-    lane: Lane,
+    pub(super) lane: Lane,
     members: BTreeSet<PartitionKey>,
     /// `None` while a request is in flight.
     pub(super) fetcher: Option<Fetcher>,
     asked_at: Instant,
-    throttled: Duration,
+    pub(super) backlog: Backlog,
+}
+
+impl Partition {
+    pub(super) fn may_fetch(&self, topics: &TopicSet) -> bool {
+        self.machine.is_positioned()
+            && self.life.copies()
+            && !self.source.is_delayed
+            && self.queue.reading.blocked().is_none()
+            && self.queue.reading.offset < self.fetch_end()
+            // Only the answer to a fetch ends the wait for a new leader of the source.
+            && (!self.queue.gave_back() || self.source.unconfirmed_since.is_some())
+            && topics.is_held(&self.name.topic)
+    }
 }
 
 impl Mirror {
@@ -124,27 +147,33 @@ impl Mirror {
             }
             members.entry(fetcher).or_default().insert(*key);
         }
-        self.fetchers
-            .retain(|key, seat| members.contains_key(key) || seat.fetcher.is_none());
+        self.fetchers.retain(|key, seat| {
+            members.contains_key(key) || seat.fetcher.is_none() || seat.backlog.in_flight > 0
+        });
         for seat in self.fetchers.values_mut() {
             seat.members.clear();
         }
         for (key, members) in members {
-            let seat = self.fetchers.entry(key).or_insert_with(|| {
-                let lane = Lane::Fetch(self.next_fetch_lane);
-                self.next_fetch_lane = self.next_fetch_lane.wrapping_add(1);
-                FetcherSeat {
-                    lane,
-                    members: BTreeSet::new(),
-                    fetcher: Some(Fetcher::default()),
-                    asked_at: Instant::now(),
-                    throttled: Duration::ZERO,
-                }
-            });
-            seat.members = members;
+            if let Some(seat) = self.fetchers.get_mut(&key) {
+                seat.members = members;
+                continue;
+            }
+            let seat = FetcherSeat {
+                lane: self.next_lane(),
+                members,
+                fetcher: Some(Fetcher::default()),
+                asked_at: Instant::now(),
+                backlog: Backlog::default(),
+            };
+            self.fetchers.insert(key, seat);
         }
         self.budget
             .set_brokers(leaders_of(&self.parts.destination, self.keys.keys()));
+    }
+
+    pub(super) fn next_lane(&mut self) -> Lane {
+        self.next_fetch_lane = self.next_fetch_lane.wrapping_add(1);
+        Lane::Fetch(self.next_fetch_lane)
     }
 
     /// Wakes the fetcher of a partition that may be fetched again.
@@ -165,140 +194,150 @@ impl Mirror {
     }
 
     pub(super) fn fetch_all(&mut self) {
-        if self.stopping {
+        if self.stopping || self.eager_fetchers.is_empty() || self.must_wait(Side::Source) {
             return;
         }
-        for key in std::mem::take(&mut self.eager_fetchers) {
-            self.fetch(key);
+        self.fetch_backlogs();
+        // If memory is short, the fetcher that has waited longest gets it.
+        let eager = std::mem::take(&mut self.eager_fetchers).into_iter();
+        let turns = eager.filter_map(|key| Some((self.fetchers.get(&key)?.asked_at, key)));
+        for (_, key) in turns.collect::<BTreeSet<_>>() {
+            self.poll(key);
         }
     }
 
-    fn fetch(&mut self, key: FetcherKey) {
+    /// Sends the long poll for the partitions that keep up, if it is due.
+    fn poll(&mut self, key: FetcherKey) -> Option<()> {
         let config = self.parts.config.fetch;
-        let seat = self.fetchers.get(&key);
-        if seat.is_none_or(|seat| seat.fetcher.is_none()) {
-            return;
-        }
-        if self.must_wait(Side::Source) {
-            return;
-        }
-        let Some(seat) = self.fetchers.get(&key) else {
-            return;
-        };
-        let share = self.budget.share_bytes() / SHARES;
-        let max_bytes = usize::try_from(config.max_bytes)
-            .unwrap_or(usize::MAX)
-            .min(share);
-        let max_bytes = self.fetch_pace.request_bytes(max_bytes);
-        if self.budget.free_bytes(key.destination) / 2 < max_bytes {
+        self.fetchers.get(&key)?.fetcher.as_ref()?;
+        let rivals = self
+            .fetchers
+            .keys()
+            .filter(|one| one.destination == key.destination);
+        let bytes = self.budget.poll_bytes() / rivals.count().max(1);
+        let sizes @ (max_bytes, room) = config.sizes(self.fetch_pace.request_bytes(bytes));
+        if !self.budget.has_room_for_poll(key.destination, max_bytes) {
             // The next acknowledgement of the destination broker wakes the fetcher, or the next tick.
-            return;
+            return None;
         }
-        let partition_max_bytes = config
-            .partition_max_bytes
-            .min(i32::try_from(max_bytes).unwrap_or(i32::MAX));
-        let room = usize::try_from(partition_max_bytes).unwrap_or(usize::MAX);
-        let mut crowded = false;
-        let mut wanted = Vec::new();
-        let mut asked = Vec::new();
+        let seat = self.fetchers.get_mut(&key)?;
+        let mut max_wait = config.max_wait;
+        let mut members = Vec::new();
         for member in &seat.members {
-            let Some(partition) = self.partitions.get(member) else {
+            let partition = self.partitions.get(member);
+            let Some(partition) = partition.filter(|one| one.may_fetch(&self.topics)) else {
                 continue;
             };
-            let mirrors =
-                partition.machine.is_positioned() && self.topics.is_held(&partition.name.topic);
-            if !mirrors
-                || !partition.life.copies()
-                || partition.source.is_delayed
-                || partition.queue.reading.blocked().is_some()
-                || partition.queue.reading.offset >= partition.fetch_end()
-                // Only the answer to a fetch ends the wait for a new leader of the source.
-                || (partition.queue.gave_back() && partition.source.unconfirmed_since.is_none())
-            {
-                continue;
+            if partition.queue.bytes() >= room || seat.backlog.has(*member) {
+                max_wait = max_wait.min(CROWDED_WAIT);
+            } else {
+                members.push(*member);
             }
+        }
+        if members.is_empty() {
+            return None;
+        }
+        seat.asked_at = Instant::now();
+        let seat = (seat.lane, seat.fetcher.take()?);
+        self.send_fetch(key, seat, &members, sizes, (config.min_bytes, max_wait));
+        Some(())
+    }
+
+    /// Sends a Fetch, and holds the memory for its answer.
+    pub(super) fn send_fetch(
+        &mut self,
+        key: FetcherKey,
+        (lane, fetcher): (Lane, Fetcher),
+        members: &[PartitionKey],
+        (max_bytes, partition_bytes): (usize, usize),
+        (min_bytes, max_wait): (i32, Duration),
+    ) {
+        let number = |bytes| i32::try_from(bytes).unwrap_or(i32::MAX);
+        let describe = |member: &PartitionKey| {
+            let partition = self.partitions.get(member)?;
             let reading = &partition.queue.reading;
-            if partition.queue.bytes() >= room {
-                crowded = true;
-                continue;
-            }
-            asked.push(Asked {
+            let asked = Asked {
                 key: *member,
                 offset: reading.offset,
                 epoch: partition.source.epoch,
-            });
-            wanted.push(Wanted {
+            };
+            let wanted = Wanted {
                 partition: partition.name.clone(),
                 topic_id: partition.source_topic_id,
                 fetch_offset: reading.offset,
                 current_leader_epoch: partition.source.epoch,
                 last_fetched_epoch: reading.epoch,
-                partition_max_bytes,
-            });
-        }
-        if wanted.is_empty() {
-            return;
-        }
-        let max_wait = if crowded {
-            config.max_wait.min(CROWDED_WAIT)
-        } else {
-            config.max_wait
+                partition_max_bytes: number(partition_bytes),
+            };
+            Some((asked, wanted))
         };
+        let (asked, wanted) = members.iter().filter_map(describe).unzip();
         let limits = FetchLimits {
             max_wait_ms: i32::try_from(max_wait.as_millis()).unwrap_or(i32::MAX),
-            min_bytes: config.min_bytes,
-            max_bytes: i32::try_from(max_bytes).unwrap_or(i32::MAX),
+            min_bytes: min_bytes.min(number(max_bytes)),
+            max_bytes: number(max_bytes),
             read_committed: !key.undecided,
         };
-        let Some(seat) = self.fetchers.get_mut(&key) else {
-            return;
-        };
-        let Some(fetcher) = seat.fetcher.take() else {
-            return;
-        };
-        seat.asked_at = Instant::now();
-        let lane = seat.lane;
         let reserved = self.budget.hold(key.destination, max_bytes);
         let cluster = self.parts.source.clone();
         let timeout = self.parts.request_timeout.saturating_add(max_wait);
         self.asked.push(
             async move {
+                let asked_at = Instant::now();
                 let (fetcher, outcome) = fetcher
                     .fetch(cluster, key.source, lane, wanted, limits, timeout)
                     .await;
                 drop(reserved);
-                Event::Fetched {
+                Event::Fetched(Box::new(Ended {
                     key,
+                    lane,
                     fetcher,
-                    outcome,
                     wanted: asked,
-                }
+                    took: asked_at.elapsed(),
+                    outcome,
+                }))
             }
             .boxed(),
         );
     }
 
-    pub(super) fn fetched(
-        &mut self,
-        key: FetcherKey,
-        fetcher: Fetcher,
-        outcome: Result<FetchOutcome, FetchFault>,
-        wanted: &[Asked],
-    ) {
-        let took = self.fetchers.get_mut(&key).map(|seat| {
-            let throttled = fetcher.throttled();
-            if throttled > seat.throttled {
-                let more = throttled.saturating_sub(seat.throttled).as_secs_f64();
-                self.parts
-                    .metrics
-                    .throttle_seconds
-                    .with_label_values(&[self.name.as_str(), "source"])
-                    .inc_by(more);
+    pub(super) fn fetched(&mut self, ended: Ended) {
+        let Ended {
+            key,
+            lane,
+            mut fetcher,
+            wanted,
+            took,
+            outcome,
+        } = ended;
+        let throttled = fetcher.take_throttled();
+        if !throttled.is_zero() {
+            self.parts
+                .metrics
+                .throttle_seconds
+                .with_label_values(&[self.name.as_str(), "source"])
+                .inc_by(throttled.as_secs_f64());
+        }
+        let Some(seat) = self.fetchers.get_mut(&key) else {
+            return;
+        };
+        let distance = &mut seat.backlog.distance;
+        match &outcome {
+            Ok(outcome) => {
+                distance.measured(fetcher.round_trip().unwrap_or(took).min(took));
+                let batches = outcome.partitions.iter().flat_map(|one| &one.batches);
+                if let Some(largest) = batches.map(|batch| batch.bytes.len()).max() {
+                    distance.answered(outcome.record_bytes, largest, took);
+                }
             }
-            seat.throttled = throttled;
+            Err(_) => *distance = Distance::default(),
+        }
+        let is_poll = lane == seat.lane;
+        if is_poll {
             seat.fetcher = Some(fetcher);
-            seat.asked_at.elapsed()
-        });
+        } else {
+            seat.backlog.release(lane, fetcher);
+        }
         let outcome = match outcome {
             Ok(outcome) => outcome,
             Err(fault) => {
@@ -311,6 +350,9 @@ impl Mirror {
                 tracing::debug!(mirror = %self.name, broker = %key.source, error = %chain(&fault), "fetch failed");
                 self.parts.source.request_refresh();
                 self.wake_in(DELAY, Alarm::Fetch(key));
+                if !is_poll {
+                    self.end_turn(key, &wanted, false);
+                }
                 return;
             }
         };
@@ -327,25 +369,33 @@ impl Mirror {
             .fetch_requests
             .with_label_values(&[self.name.as_str()])
             .inc();
-        self.hear_source(&outcome, wanted);
+        self.hear_source(&outcome, &wanted);
         self.fetch_pace.count(outcome.record_bytes);
         let held = Arc::new(self.budget.hold(key.destination, outcome.record_bytes));
         let mut useful = false;
+        let mut by_key = wanted.clone();
+        by_key.sort_unstable_by_key(|asked| asked.key);
         for fetched in outcome.partitions {
             let Some(member) = self.keys.get(&fetched.partition).copied() else {
                 continue;
             };
-            // The request has the partitions in the order of their keys.
-            let place = wanted.binary_search_by_key(&member, |asked| asked.key);
-            let Some(asked) = place.ok().and_then(|place| wanted.get(place)) else {
+            let place = by_key.binary_search_by_key(&member, |asked| asked.key);
+            let Some(asked) = place.ok().and_then(|place| by_key.get(place)) else {
                 continue;
             };
             useful |= self.take_fetched(key, *asked, fetched, &held);
         }
-        for asked in wanted {
-            self.note_silence(asked.key, asked.offset);
+        if is_poll {
+            for asked in &wanted {
+                self.note_silence(asked.key, asked.offset);
+            }
+            if outcome.record_bytes > 0 {
+                self.enter_backlog(key, &wanted);
+            }
+        } else {
+            self.end_turn(key, &wanted, true);
         }
-        if useful || took.is_none_or(|took| took >= self.parts.config.fetch.max_wait / 2) {
+        if useful || took >= CROWDED_WAIT.min(self.parts.config.fetch.max_wait) / 2 {
             self.eager_fetchers.insert(key);
         } else {
             self.wake_in(EMPTY_PAUSE, Alarm::Fetch(key));

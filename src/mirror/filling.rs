@@ -208,8 +208,8 @@ impl Mirror {
     }
 
     /// Lists partitions with a hole or prefix again, because it could not be filled before.
-    pub(super) fn look_for_holes(&mut self) {
-        for key in self.keys_where(|partition| {
+    pub(super) fn look_for_holes(&mut self, keys: &[PartitionKey]) {
+        for key in self.keys_where(keys, |partition| {
             partition.queue.next_hole().is_some() || partition.life.prefix().is_some()
         }) {
             self.list(key);
@@ -222,8 +222,22 @@ impl Mirror {
     /// copied.
     pub(super) fn look_for_missed_deletions(&mut self, now: Instant, long_poll: Duration) {
         let mut missed = Vec::new();
-        for (key, partition) in &mut self.partitions {
-            let Some(kept) = self.topics.tombstones_kept(&partition.name.topic) else {
+        let compacted = self
+            .topics
+            .topics
+            .keys()
+            .filter_map(|topic| Some((topic, self.topics.tombstones_kept(topic)?)));
+        let compacted = compacted.flat_map(|(topic, kept)| {
+            let at = |partition| TopicPartition {
+                topic: Arc::clone(topic),
+                partition,
+            };
+            self.keys
+                .range(at(0)..=at(i32::MAX))
+                .map(move |(_, key)| (key, kept))
+        });
+        for (key, kept) in compacted {
+            let Some(partition) = self.partitions.get_mut(key) else {
                 continue;
             };
             let recorded = &partition.recorded;
@@ -336,20 +350,23 @@ impl Mirror {
             prefix.is_some_and(|prefix| partition.machine.acknowledged_end() >= prefix.end_offset)
         });
         if filled {
-            self.ask_watermarks();
-            self.trim();
+            self.ask_watermarks(&[key]);
+            self.trim(&[key]);
         }
     }
 
     /// Removes the first offsets of partitions at the destination, up to where the source's log starts.
-    pub(super) fn trim(&mut self) {
+    pub(super) fn trim(&mut self, keys: &[PartitionKey]) {
         if !self.parts.group.lease().may_decide() {
             return;
         }
         let mut wanted: BTreeMap<BrokerId, Vec<(PartitionKey, u64, TopicPartition, i64)>> =
             BTreeMap::new();
         let now = Instant::now();
-        for (key, partition) in &mut self.partitions {
+        for key in keys {
+            let Some(partition) = self.partitions.get_mut(key) else {
+                continue;
+            };
             let waits = match partition.life.trim() {
                 Trim::Idle => false,
                 Trim::InFlight => true,

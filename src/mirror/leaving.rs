@@ -106,7 +106,7 @@ impl Mirror {
     /// Forgets a partition that this process does not own any more.
     pub(super) fn forget(&mut self, name: &TopicPartition, why: &str) {
         if let Some(key) = self.keys.remove(name) {
-            self.partitions.remove(&key);
+            self.partitions.swap_remove(&key);
             self.unsaved.remove(&key);
             self.parts.metrics.remove_partition(&self.name, name);
             info!(mirror = %self.name, topic = %name.topic, partition = name.partition, "{why}");

@@ -395,13 +395,13 @@ impl Mirror {
 
     /// Writes EPOCH_FENCING for partitions that have waited too long for a new leader of the source, and MIRRORING once it has confirmed the
     /// copied records.
-    pub(super) fn note_fencing(&mut self, now: Instant) {
+    pub(super) fn note_fencing(&mut self, keys: &[PartitionKey], now: Instant) {
         let wanted = |partition: &Partition| {
             let (recorded, since) = (&partition.recorded, partition.source.unconfirmed_since);
             let state = partition.life.fencing(recorded.value.state, since, now);
             state.filter(|_| recorded.is_settled())
         };
-        let partitions = self.partitions.iter();
+        let partitions = self.among(keys);
         let due: Vec<_> = partitions
             .filter_map(|(key, partition)| Some((*key, wanted(partition)?)))
             .collect();
@@ -453,8 +453,8 @@ impl Mirror {
 
     /// Takes the next steps for which no event comes. A machine gives up an answer that never comes, and then may compare its log for as long
     /// as the source is away.
-    pub(super) fn go_on_all(&mut self) {
-        for key in self.keys_where(|partition| partition.life.goes_on()) {
+    pub(super) fn go_on_all(&mut self, keys: &[PartitionKey]) {
+        for key in self.keys_where(keys, |partition| partition.life.goes_on()) {
             self.go_on(key);
         }
     }

@@ -12,9 +12,11 @@
 mod alignment;
 mod appender;
 mod appending;
+mod backlog;
 mod batches;
 mod budget;
 mod comparing;
+mod events;
 mod fetching;
 mod filling;
 mod joining;
@@ -25,6 +27,7 @@ mod markers;
 mod model;
 mod pacing;
 mod partition;
+mod probing;
 mod queue;
 mod reads;
 pub(crate) mod report;
@@ -39,7 +42,6 @@ mod watching;
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, BinaryHeap, HashMap, HashSet, VecDeque};
-use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
 use std::time::Duration;
@@ -47,42 +49,35 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt, StreamExt};
+use indexmap::IndexMap;
+use rustc_hash::FxBuildHasher;
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::CancellationToken;
 use tracing::warn;
 
-use self::alignment::Alignment;
-use self::appender::{LaneKey, Outcome, ProduceLane, Sent};
+use self::appender::{LaneKey, ProduceLane};
 use self::budget::Budget;
-use self::fetching::{Asked, FetcherKey, FetcherSeat};
-use self::filling::Trimmed;
-use self::markers::{MarkerLane, Markers};
+use self::events::Event;
+use self::fetching::{FetcherKey, FetcherSeat};
+use self::markers::Markers;
 use self::pacing::Paced;
 use self::partition::{Partition, PartitionKey};
-use self::reads::{NoEnds, Reads};
+use self::reads::Reads;
 use self::verifying::Verifying;
 use crate::config;
-use crate::coordinator::{Deletion, Handle, Unavailable, WriteAnswer};
-use crate::domain::append::{
-    AppendMachine, Effect, EndRead, FillAnswer, PRODUCER_EXPIRATION, ProducerEntry, ResumeCause,
-};
+use crate::coordinator::{Deletion, Handle};
+use crate::domain::append::{AppendMachine, Effect, ResumeCause};
 use crate::domain::desired::TopicSet;
-use crate::domain::partition::{Failure, SourceEnds, Undecided};
-use crate::domain::shard::PartitionWrite;
+use crate::domain::partition::Failure;
 use crate::domain::state::DesiredState;
-use crate::domain::state_log::PartitionValue;
 use crate::domain::status::MirrorStatus;
-use crate::domain::types::{BrokerId, ProducerId, TopicPartition};
+use crate::domain::types::{BrokerId, TopicPartition};
 use crate::kafka::cluster::{Cluster, Leaders, Side};
-use crate::kafka::connect::ConnectError;
-use crate::kafka::connection::Connection;
 use crate::kafka::contact::Contact;
-use crate::kafka::fetcher::{FetchFault, FetchOutcome, Fetcher};
 use crate::kafka::group::GroupHandle;
 use crate::kafka::group::Membership;
 use crate::metrics::Metrics;
-use crate::verify::PartitionReport;
 use crate::wire::empties::Empties;
 
 /// The interval of the checks for stalls, holes and watermarks.
@@ -162,79 +157,6 @@ pub async fn run(parts: MirrorParts) {
     mirror.run(&stop).await;
 }
 
-/// The result of a future in `Mirror::asked`.
-enum Event {
-    Fetched {
-        key: FetcherKey,
-        fetcher: Fetcher,
-        outcome: Result<FetchOutcome, FetchFault>,
-        wanted: Vec<Asked>,
-    },
-    Produced {
-        lane: LaneKey,
-        outcomes: Vec<(Sent, Outcome)>,
-        lost: Option<&'static str>,
-    },
-    Connected {
-        lane: LaneKey,
-        connection: Result<Connection, ConnectError>,
-    },
-    ProducersRead(Vec<(PartitionKey, u64, Option<Option<ProducerEntry>>)>),
-    EndsRead(Vec<(PartitionKey, u64, Option<EndRead>)>),
-    Filled {
-        lane: MarkerLane,
-        answers: Vec<(PartitionKey, u64, FillAnswer)>,
-    },
-    Watermarks {
-        broker: BrokerId,
-        answers: Vec<(PartitionKey, i64)>,
-    },
-    Aligned {
-        pair: FetcherKey,
-        key: PartitionKey,
-        generation: u64,
-        alignment: Alignment,
-    },
-    Located {
-        key: PartitionKey,
-        generation: u64,
-        ends: Option<(i64, i64)>,
-    },
-    Identified {
-        key: PartitionKey,
-        generation: u64,
-        expected: i64,
-        reason: String,
-        producer_id: Option<ProducerId>,
-    },
-    Expiration(Option<Duration>),
-    Saved(Vec<(PartitionKey, PartitionWrite, WriteAnswer)>),
-    StateRead(PartitionKey, Result<Option<PartitionValue>, Unavailable>),
-    StopEnds(Vec<(PartitionKey, u64, Result<SourceEnds, NoEnds>)>),
-    Probed {
-        key: PartitionKey,
-        generation: u64,
-        offset: i64,
-        end_offset: i64,
-    },
-    /// Where the logs of the destination start.
-    Starts(Vec<((PartitionKey, u64), i64)>),
-    Trimmed(Vec<Trimmed>),
-    OpenTransactions(Vec<transactions::Answer>),
-    Undecided {
-        key: PartitionKey,
-        generation: u64,
-        found: Option<Undecided>,
-    },
-    /// `report` is missing if the comparison panicked.
-    Verified {
-        key: PartitionKey,
-        generation: u64,
-        offsets: Range<i64>,
-        report: Option<PartitionReport>,
-    },
-}
-
 /// The reason why a timer wakes the task.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Alarm {
@@ -245,7 +167,9 @@ enum Alarm {
     Undelay(PartitionKey),
     GiveUpAnswers(PartitionKey, u64),
     Fetch(FetcherKey),
+    Append(LaneKey),
     Expiration,
+    Topics,
     States,
     Save(PartitionKey),
     Starts,
@@ -256,7 +180,8 @@ struct Mirror {
     name: String,
     mirror: Arc<str>,
     parts: MirrorParts,
-    partitions: HashMap<PartitionKey, Partition>,
+    /// In one piece of memory, because each tick and each long poll reads them all.
+    partitions: IndexMap<PartitionKey, Partition, FxBuildHasher>,
     keys: BTreeMap<TopicPartition, PartitionKey>,
     next_key: PartitionKey,
     topics: Arc<TopicSet>,
@@ -297,6 +222,7 @@ struct Mirror {
     deletion: Deletion,
     source_leaders: watch::Receiver<Arc<Leaders>>,
     destination_leaders: watch::Receiver<Arc<Leaders>>,
+    begun: Instant,
     summary_at: Instant,
     stopping: bool,
 }
@@ -318,7 +244,7 @@ impl Mirror {
             append_pace: Paced::new(parts.config.append.max_bytes_per_second, now),
             source_leaders: parts.source.watch(),
             destination_leaders: parts.destination.watch(),
-            partitions: HashMap::new(),
+            partitions: IndexMap::default(),
             keys: BTreeMap::new(),
             next_key: 0,
             topics: Arc::default(),
@@ -347,6 +273,7 @@ impl Mirror {
                 Reverse((now, Alarm::Starts)),
             ]),
             expiration: None,
+            begun: now,
             summary_at: now,
             stopping: false,
             parts,
@@ -354,7 +281,7 @@ impl Mirror {
     }
 
     async fn run(&mut self, stop: &CancellationToken) {
-        let mut give_up = None;
+        let (mut give_up, mut topics_at) = (None, Instant::now());
         loop {
             self.work();
             if self.stopping {
@@ -377,8 +304,14 @@ impl Mirror {
                         self.hear(event);
                     }
                 }
-                changed = self.parts.topics.changed(), if !self.stopping => match changed {
-                    Ok(()) => self.take_topics(),
+                changed = self.parts.topics.changed(), if !self.stopping && topics_at <= Instant::now() => match changed {
+                    Ok(()) => {
+                        let begun = Instant::now();
+                        self.take_topics();
+                        // A look reads all partitions. Topics that come in a burst share a look.
+                        topics_at = Instant::now() + begun.elapsed() * 10;
+                        self.wake_at(topics_at, Alarm::Topics);
+                    }
                     Err(_) => self.stopping = true,
                 },
                 Ok(()) = self.destination_leaders.changed() => self.follow_destination_leaders(),
@@ -423,137 +356,6 @@ impl Mirror {
 
     fn in_flight(&self) -> usize {
         self.lanes.values().map(|lane| lane.in_flight).sum()
-    }
-
-    fn hear(&mut self, event: Event) {
-        match event {
-            Event::Fetched {
-                key,
-                fetcher,
-                outcome,
-                wanted,
-            } => self.fetched(key, fetcher, outcome, &wanted),
-            Event::Produced {
-                lane,
-                outcomes,
-                lost,
-            } => self.produced(lane, outcomes, lost),
-            Event::Connected { lane, connection } => self.connected(lane, connection),
-            Event::ProducersRead(answers) => {
-                for (key, generation, entry) in answers {
-                    self.tell(key, generation, |machine| match entry {
-                        Some(entry) => machine.producer_read(entry),
-                        None => machine.read_failed(),
-                    });
-                }
-            }
-            Event::EndsRead(answers) => {
-                for (key, generation, end) in answers {
-                    // A deposed leader may not know its successor. Its answer is ignored, because control batches go to the successor,
-                    // whose log may differ.
-                    let leader = self.partitions.get(&key).and_then(|one| one.leader);
-                    let end = end.filter(|end| {
-                        leader.is_some_and(|(_, leader_epoch)| leader_epoch == end.leader_epoch)
-                    });
-                    if let (Some(end), Some(partition)) = (end, self.partitions.get_mut(&key)) {
-                        partition.logs.destination_high_watermark = Some(end.high_watermark);
-                        self.go_on(key);
-                    }
-                    self.tell(key, generation, |machine| match end {
-                        Some(end) => machine.end_read(end),
-                        None => machine.read_failed(),
-                    });
-                }
-            }
-            Event::Filled { lane, answers } => {
-                self.markers.answered(lane);
-                for (key, generation, answer) in answers {
-                    self.tell(key, generation, |machine| machine.filled(answer));
-                }
-            }
-            Event::Watermarks { broker, answers } => {
-                self.asking_watermarks.remove(&broker);
-                for (key, high_watermark) in answers {
-                    if let Some(partition) = self.partitions.get_mut(&key) {
-                        partition.logs.destination_high_watermark = Some(high_watermark);
-                        self.go_on(key);
-                    }
-                }
-                self.trim();
-            }
-            Event::Aligned {
-                pair,
-                key,
-                generation,
-                alignment,
-            } => self.aligned(pair, key, generation, alignment),
-            Event::Located {
-                key,
-                generation,
-                ends,
-            } => self.located(key, generation, ends),
-            Event::Identified {
-                key,
-                generation,
-                expected,
-                reason,
-                producer_id,
-            } => {
-                self.identified(key, generation, expected, reason, producer_id);
-            }
-            Event::Saved(answers) => {
-                for (key, write, answer) in answers {
-                    self.saved(key, write, answer);
-                }
-            }
-            Event::StateRead(key, found) => self.state_read(key, found),
-            Event::StopEnds(answers) => {
-                if answers.iter().any(|(_, _, ends)| ends.is_ok()) {
-                    self.parts.source_contact.answered();
-                }
-                for (key, generation, ends) in answers {
-                    self.stop_target(key, generation, ends);
-                }
-            }
-            Event::Probed {
-                key,
-                generation,
-                offset,
-                end_offset,
-            } => self.probed(key, generation, offset, end_offset),
-            Event::Undecided {
-                key,
-                generation,
-                found,
-            } => self.undecided_read(key, generation, found),
-            Event::Verified {
-                key,
-                generation,
-                offsets,
-                report,
-            } => self.verified(key, generation, offsets, report),
-            Event::OpenTransactions(answers) => {
-                for answer in answers {
-                    self.open_transaction(answer);
-                }
-            }
-            Event::Starts(answers) => {
-                for ((key, generation), start) in answers {
-                    self.take_start(key, generation, start);
-                }
-            }
-            Event::Trimmed(answers) => {
-                for answer in answers {
-                    self.trimmed(answer);
-                }
-            }
-            Event::Expiration(found) => {
-                if self.expiration.is_none() {
-                    self.expiration = Some(found.unwrap_or(PRODUCER_EXPIRATION));
-                    self.look_at_states();
-                }
-            }
-        }
     }
 
     /// Passes an event to a partition's machine and queues the effect. Does nothing if the machine has been replaced.
@@ -622,8 +424,13 @@ impl Mirror {
                 Alarm::Fetch(key) => {
                     self.eager_fetchers.insert(key);
                 }
+                Alarm::Append(lane) => {
+                    self.eager_lanes.insert(lane);
+                }
                 Alarm::Expiration => self.ask_expiration(),
                 Alarm::Paced(side) => self.go_on_paced(side),
+                // The next turn of the loop looks at the topics.
+                Alarm::Topics => {}
                 Alarm::States => {
                     self.states_alarm = false;
                     let begun = Instant::now();

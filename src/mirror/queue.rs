@@ -17,7 +17,7 @@ use crate::wire::batch::RawBatch;
 pub(super) struct Queued {
     pub(super) span: Span,
     pub(super) batch: RawBatch,
-    _held: Arc<Held>,
+    pub(super) held: Arc<Held>,
 }
 
 impl Queued {
@@ -30,11 +30,7 @@ impl Queued {
             size_bytes: header.size_bytes,
             batches: 1,
         };
-        Self {
-            span,
-            batch,
-            _held: held,
-        }
+        Self { span, batch, held }
     }
 }
 
@@ -144,6 +140,10 @@ impl Queue {
 
     pub(super) fn is_empty(&self) -> bool {
         self.entries.is_empty()
+    }
+
+    pub(super) fn is_idle(&self) -> bool {
+        self.is_empty() && self.flow == Flow::Free
     }
 
     pub(super) fn len(&self) -> usize {

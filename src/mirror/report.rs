@@ -5,11 +5,11 @@ use std::sync::Arc;
 use tokio::time::Instant;
 use tracing::info;
 
-use super::partition::Partition;
+use super::partition::{Partition, PartitionKey};
 use super::{Mirror, REPORT_EVERY, SUMMARY_EVERY};
 use crate::domain::desired::TopicGate;
 use crate::domain::state::PartitionState;
-use crate::domain::status::{ClusterStatus, MirrorStatus, PartitionStatus, TopicError};
+use crate::domain::status::{ClusterStatus, MirrorStatus, TopicError};
 use crate::kafka::contact::ContactView;
 
 /// The health of a cluster, with its configured addresses.
@@ -36,7 +36,10 @@ impl Mirror {
             .fetch
             .max_wait
             .saturating_add(REPORT_EVERY);
+        let (mut states, mut mirrored_bytes) = (Vec::new(), 0_u64);
         for partition in self.partitions.values_mut() {
+            states.push(partition.state());
+            mirrored_bytes = mirrored_bytes.saturating_add(partition.metrics.bytes_mirrored.get());
             let lag = partition.lag(now, long_poll);
             partition.metrics.lag_seconds.set(lag.as_secs_f64());
             if let Some(records) = partition.logs.lag() {
@@ -47,9 +50,9 @@ impl Mirror {
             }
         }
         self.look_for_missed_deletions(now, long_poll);
-        self.earn_verification();
+        self.earn_verification(mirrored_bytes);
         let metrics = &self.parts.metrics;
-        metrics.count_partitions(&self.name, self.partitions.values().map(Partition::state));
+        metrics.count_partitions(&self.name, states);
         self.held_bytes.report(metrics, self.budget.held_bytes());
         self.publish(now);
         if now.saturating_duration_since(self.summary_at) >= SUMMARY_EVERY {
@@ -59,11 +62,17 @@ impl Mirror {
     }
 
     /// Publishes changed states at once, because operators wait for them.
-    pub(super) fn show_changed_states(&self, now: Instant) {
+    pub(super) fn show_changed_states(&self, busy: &[PartitionKey], now: Instant) {
         let states = self.in_order().map(Partition::state);
         let is_news = {
             let shown = self.parts.status.borrow();
-            states.ne(shown.partitions.iter().map(|partition| partition.state))
+            let mut shown = shown.partitions.iter().map(|partition| partition.state);
+            if busy.is_empty() {
+                shown.len() != self.partitions.len()
+                    || shown.any(|state| state != PartitionState::Mirroring)
+            } else {
+                states.ne(shown)
+            }
         };
         if is_news {
             self.publish(now);
@@ -100,9 +109,10 @@ impl Mirror {
         let source = servers.join(",");
         let contact = self.parts.source_contact.view();
         let limit = self.limit_at_work(now);
-        let explained = |mut status: PartitionStatus| {
+        let explained = |partition: &Partition| {
+            let mut status = partition.status(now, &source);
             if status.reason.is_none() && status.lag_records.is_some_and(|lag| lag > 0) {
-                status.reason.clone_from(&limit);
+                status.reason = limit.clone().or_else(|| self.backs_off(partition, &status));
             }
             status
         };
@@ -113,7 +123,7 @@ impl Mirror {
             partitions: self
                 .in_order()
                 .map(|partition| {
-                    let status = explained(partition.status(now, &source));
+                    let status = explained(partition);
                     partition.metrics.set_state(status.state);
                     status
                 })

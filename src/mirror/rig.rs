@@ -12,7 +12,7 @@ use tokio::sync::{mpsc, watch};
 use tokio_util::sync::CancellationToken;
 
 use super::alignment::{Agreed, Alignment};
-use super::fetching::Asked;
+use super::fetching::{Asked, Ended};
 use super::lifecycle::Wish;
 use super::markers::MarkerLane;
 use super::partition::{Partition, PartitionKey};
@@ -298,12 +298,14 @@ impl Rig {
             offset: partition.queue.reading.offset,
             epoch: partition.source.epoch,
         };
-        self.hear(Event::Fetched {
+        self.hear(Event::Fetched(Box::new(Ended {
+            lane: self.mirror.fetchers[&fetcher].lane,
+            took: Duration::ZERO,
             key: fetcher,
             fetcher: Fetcher::default(),
             outcome: Ok(outcome),
             wanted: vec![asked],
-        });
+        })));
     }
 
     /// The destination's leader answers a request of control batches.

@@ -108,7 +108,7 @@ impl Mirror {
                         mirror = %self.name, topic = %partition.name.topic, partition = partition.name.partition,
                         end_offset = end, fenced, "stopped"
                     );
-                    self.trim();
+                    self.trim(&[key]);
                 }
                 Task::Write { end } => {
                     let write = PartitionWrite {
@@ -136,7 +136,7 @@ impl Mirror {
             cursor: partition.machine.cursor(),
             is_positioned: partition.machine.is_positioned(),
             is_silent: partition.is_silent(),
-            lacks_records: partition.lacks_records(),
+            lacks_records: partition.lacks_records() && !self.is_in_backlog(key),
             source_is_silent: now.saturating_duration_since(partition.source_heard_at) > long_poll,
             high_watermark: partition.logs.destination_high_watermark,
             may_decide: self.parts.group.lease().may_decide(),

@@ -56,7 +56,6 @@ impl Mirror {
             }
         }
         self.follow_destination_leaders();
-        self.follow_source_leaders();
         self.look_at_states();
     }
 

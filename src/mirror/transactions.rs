@@ -39,10 +39,13 @@ pub(super) type Answer = (PartitionKey, u64, i64, Option<OpenTransaction>);
 
 impl Mirror {
     /// Looks for transactions that hold partitions back, and asks the source about them.
-    pub(super) fn look_for_transactions(&mut self, now: Instant) {
+    pub(super) fn look_for_transactions(&mut self, keys: &[PartitionKey], now: Instant) {
         let mut wanted: BTreeMap<BrokerId, Vec<Question>> = BTreeMap::new();
         let shown_before = std::mem::take(&mut self.shown_held_back);
-        for (key, partition) in &mut self.partitions {
+        for key in keys {
+            let Some(partition) = self.partitions.get_mut(key) else {
+                continue;
+            };
             let open = partition.state() == PartitionState::Mirroring
                 && partition
                     .logs

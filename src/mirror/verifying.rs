@@ -71,11 +71,8 @@ impl Partition {
 }
 
 impl Mirror {
-    /// Allows comparisons to read a share of the bytes that partitions mirrored since the last call.
-    pub(super) fn earn_verification(&mut self) {
-        let partitions = self.partitions.values();
-        let bytes = partitions.map(|partition| partition.metrics.bytes_mirrored.get());
-        let bytes = bytes.fold(0, u64::saturating_add);
+    /// Allows comparisons to read a share of the bytes that partitions mirrored since the last call. `bytes` is their total.
+    pub(super) fn earn_verification(&mut self, bytes: u64) {
         // The sum falls when partitions have gone to another process.
         let more = bytes.saturating_sub(self.verifying.mirrored_bytes);
         self.verifying.mirrored_bytes = bytes;
@@ -197,8 +194,7 @@ impl Mirror {
                 verification.equal_at = Some(Instant::now());
                 if let Some(offset) = verification.verified.end_offset() {
                     let seconds = (self.parts.wall_clock_ms)() / 1_000;
-                    let metrics = &self.parts.metrics;
-                    metrics.verified(mirror, &name, offset, seconds);
+                    partition.metrics.verified(offset, seconds);
                 }
                 return;
             }

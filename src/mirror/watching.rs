@@ -9,35 +9,71 @@ use super::partition::{Partition, PartitionKey};
 use super::{Alarm, Event, Mirror, OLD_LEADER_GRACE, reads};
 use crate::domain::append::Answer;
 use crate::domain::partition::{Cause, Life};
+use crate::domain::state::PartitionState;
 use crate::domain::types::BrokerId;
 use crate::kafka::offsets::OffsetKind;
 
+impl Partition {
+    /// True if the copy is complete and waits for nothing, so that no check of a tick has work. Most partitions of a cluster are idle.
+    fn is_idle(&self) -> bool {
+        matches!(
+            self.life,
+            Life::Copying {
+                held_back: None,
+                ..
+            }
+        ) && self.recorded.value.state == PartitionState::Mirroring
+            && self.source.unconfirmed_since.is_none()
+            && self.queue.is_idle()
+            && self.logs.destination_high_watermark >= Some(self.machine.acknowledged_end())
+            && self.logs.undecided() == Some(0)
+            && self
+                .life
+                .wanted_start(&self.logs, PartitionState::Mirroring)
+                .is_none()
+    }
+}
+
 impl Mirror {
     pub(super) fn tick(&mut self, now: Instant) {
-        self.look_for_stalls(now);
-        self.note_fencing(now);
+        let busy = self.partitions.iter().filter(|(_, one)| !one.is_idle());
+        let keys: &[_] = &busy.map(|(key, _)| *key).collect::<Vec<_>>();
+        self.look_for_stalls(keys, now);
+        self.note_fencing(keys, now);
         // Fetchers may go on without an answer that says so: memory was freed, or a partition was given up.
         self.eager_fetchers.extend(self.fetchers.keys().copied());
-        self.look_for_holes();
-        self.ask_watermarks();
-        self.trim();
-        self.look_for_transactions(now);
+        self.look_for_holes(keys);
+        self.ask_watermarks(keys);
+        self.trim(keys);
+        self.look_for_transactions(keys, now);
         // Asks again for partitions that still wait for their topic's configs to be held. The queue to `sync` was full, or the topic came
         // late.
-        for key in self.keys_where(|partition| {
+        for key in self.keys_where(keys, |partition| {
             matches!(partition.life, Life::Aligning { .. }) && partition.machine.cursor().is_some()
         }) {
             self.begin_mirroring(key);
         }
-        self.go_on_all();
+        self.go_on_all(keys);
         self.verify_next(now);
-        self.show_changed_states(now);
+        self.show_changed_states(keys, now);
+    }
+
+    /// The partitions with these keys.
+    pub(super) fn among<'a>(
+        &'a self,
+        keys: &'a [PartitionKey],
+    ) -> impl Iterator<Item = (&'a PartitionKey, &'a Partition)> {
+        keys.iter()
+            .filter_map(|key| self.partitions.get_key_value(key))
     }
 
     /// The keys of the partitions for which `is_meant` is true.
-    pub(super) fn keys_where(&self, is_meant: impl Fn(&Partition) -> bool) -> Vec<PartitionKey> {
-        self.partitions
-            .iter()
+    pub(super) fn keys_where(
+        &self,
+        keys: &[PartitionKey],
+        is_meant: impl Fn(&Partition) -> bool,
+    ) -> Vec<PartitionKey> {
+        self.among(keys)
             .filter(|(_, partition)| is_meant(partition))
             .map(|(key, _)| *key)
             .collect()
@@ -83,8 +119,11 @@ impl Mirror {
     }
 
     /// Partitions that cannot append for some time drop their queue to free its memory. A hole stays if this process may not fill it now.
-    pub(super) fn look_for_stalls(&mut self, now: Instant) {
-        for partition in self.partitions.values_mut() {
+    pub(super) fn look_for_stalls(&mut self, keys: &[PartitionKey], now: Instant) {
+        for key in keys {
+            let Some(partition) = self.partitions.get_mut(key) else {
+                continue;
+            };
             let comes_first = partition.machine.cursor().is_none()
                 || partition.machine.in_flight() > 0
                 || partition.queue.next_hole().is_some();
@@ -97,9 +136,9 @@ impl Mirror {
     }
 
     /// Asks for the high watermark of partitions whose appended records may not be replicated yet.
-    pub(super) fn ask_watermarks(&mut self) {
+    pub(super) fn ask_watermarks(&mut self, keys: &[PartitionKey]) {
         let mut wanted: HashMap<BrokerId, Vec<_>> = HashMap::new();
-        for (key, partition) in &self.partitions {
+        for (key, partition) in self.among(keys) {
             if let Some((broker, _)) = partition.leader
                 && partition.life.has_work()
                 && partition.logs.destination_high_watermark

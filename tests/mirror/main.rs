@@ -19,6 +19,7 @@ mod support;
 mod acls;
 mod alone;
 mod around;
+mod backlog;
 mod configs;
 mod copy;
 mod data;

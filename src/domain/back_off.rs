@@ -1,0 +1,157 @@
+//! Decides how fast a lane appends a backlog, so that the other clients of a destination broker keep their latency. Must not read a clock:
+//! a time is the duration since any fixed moment.
+//!
+//! A probe is a request that costs the broker nothing. Its answer is late only if the broker's threads or cores are busy, and then the
+//! answers to all other clients are late too. After a late probe the lane sends small requests with pauses between them.
+
+use std::time::Duration;
+
+/// The size of a request at full speed. Brokers collect the memory of larger requests at a higher cost.
+const REQUEST_BYTES: usize = 1 << 20;
+
+/// The requests in flight to a broker nearby at full speed. Partitions that keep up wait behind them.
+const REQUESTS: usize = 4;
+
+/// The size of a request while the lane backs off.
+const SMALL_REQUEST_BYTES: usize = 512 << 10;
+
+/// A probe is late if it takes twice the round trip and this time.
+const TOLERANCE: Duration = Duration::from_millis(2);
+
+/// A late probe raises the strain by `LATE`, a punctual probe lowers it by 1. So the strain grows if more than 2 % of the probes are late.
+const LATE: u32 = 50;
+const MOST_STRAIN: u32 = 200;
+
+/// Timers would make a shorter pause last longer than the request before it.
+const SHORTEST_PAUSE: Duration = Duration::from_millis(1);
+
+/// The longest pause. A request that has run into its time limit says nothing about the broker's speed.
+const LONGEST_PAUSE: Duration = Duration::from_millis(100);
+
+/// The backlog of a lane, and the strain on its broker.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct BackOff {
+    /// The quickest probe.
+    round_trip: Option<Duration>,
+    strain: u32,
+    in_flight_bytes: usize,
+    free_at: Duration,
+}
+
+impl BackOff {
+    /// True while the lane appends more slowly than it could. A single late probe is not enough.
+    pub fn is_active(&self) -> bool {
+        self.strain > LATE
+    }
+
+    /// Notes the time of the first request on a new connection, which may take another way.
+    pub fn connected(&mut self, took: Duration) {
+        self.round_trip = Some(took);
+    }
+
+    /// Notes the time that a probe took.
+    pub fn probed(&mut self, took: Duration) {
+        let round_trip = self.round_trip.map_or(took, |known| known.min(took));
+        self.round_trip = Some(round_trip);
+        self.strain = if took > round_trip.saturating_mul(2).saturating_add(TOLERANCE) {
+            (self.strain + LATE).min(MOST_STRAIN)
+        } else {
+            self.strain.saturating_sub(1)
+        };
+    }
+
+    /// The bytes of backlog for the next request; 0 if the backlog must wait.
+    pub fn request_bytes(&self, now: Duration) -> usize {
+        let (requests, bytes) = match self.is_active() {
+            true => (1, SMALL_REQUEST_BYTES),
+            false => (REQUESTS, REQUEST_BYTES),
+        };
+        // Bytes on their way to a distant broker are no load for it.
+        let distance = self.round_trip.unwrap_or_default().as_millis() / 4;
+        let bytes = bytes * (1 + usize::try_from(distance.min(7)).unwrap_or(0));
+        let has_room = self.in_flight_bytes < requests * bytes - bytes / 2;
+        if has_room && now >= self.free_at {
+            bytes
+        } else {
+            0
+        }
+    }
+
+    /// Notes a request with so many bytes of backlog.
+    pub fn sent(&mut self, bytes: usize) {
+        self.in_flight_bytes = self.in_flight_bytes.saturating_add(bytes);
+    }
+
+    /// Notes the end of such a request. Returns the pause that begins now: at most half of the time that the broker has worked.
+    pub fn answered(&mut self, bytes: usize, took: Duration, now: Duration) -> Option<Duration> {
+        self.in_flight_bytes = self.in_flight_bytes.saturating_sub(bytes);
+        if bytes == 0 || !self.is_active() {
+            return None;
+        }
+        let worked = took.saturating_sub(self.round_trip.unwrap_or_default());
+        let pause = (worked.saturating_mul(self.strain) / MOST_STRAIN / 2).min(LONGEST_PAUSE);
+        if pause < SHORTEST_PAUSE {
+            return None;
+        }
+        self.free_at = now.saturating_add(pause);
+        Some(pause)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const fn ms(millis: u64) -> Duration {
+        Duration::from_millis(millis)
+    }
+
+    fn after(probes: &[u64]) -> BackOff {
+        let mut back_off = BackOff::default();
+        for took in probes {
+            back_off.probed(ms(*took));
+        }
+        back_off
+    }
+
+    #[test]
+    fn only_repeated_late_probes_slow_a_lane_down() {
+        let recovered = [[0, 9, 9, 9, 9, 9].as_slice(), &[1; 150]].concat();
+        for (probes, is_active) in [
+            ([0, 1, 2, 1].as_slice(), false),
+            (&[0, 90, 0], false),
+            (&[0, 3, 0, 3], true),
+            (&[30, 45, 60, 50], false),
+            (&[30, 70, 70], true),
+            (&recovered, false),
+        ] {
+            assert_eq!(after(probes).is_active(), is_active, "{probes:?}");
+        }
+    }
+
+    #[test]
+    fn a_strained_broker_gets_a_small_request_and_then_a_pause() {
+        let mut lane = after(&[0, 9, 9, 9, 9]);
+        let bytes = lane.request_bytes(ms(0));
+        assert_eq!(bytes, SMALL_REQUEST_BYTES);
+        lane.sent(bytes);
+        assert_eq!(lane.request_bytes(ms(1)), 0);
+        assert_eq!(lane.answered(bytes, ms(8), ms(8)), Some(ms(4)));
+        assert_eq!(lane.request_bytes(ms(11)), 0);
+        // Requests of partitions that keep up must not starve the backlog.
+        assert_eq!(lane.answered(0, ms(8), ms(11)), None);
+        assert_eq!(lane.request_bytes(ms(12)), bytes);
+    }
+
+    #[test]
+    fn a_quick_broker_gets_several_requests_without_a_pause() {
+        let mut lane = after(&[0]);
+        for _ in 0..REQUESTS {
+            assert_eq!(lane.request_bytes(ms(0)), REQUEST_BYTES);
+            lane.sent(REQUEST_BYTES);
+        }
+        assert_eq!(lane.request_bytes(ms(0)), 0);
+        assert_eq!(lane.answered(REQUEST_BYTES, ms(8), ms(8)), None);
+        assert_eq!(lane.request_bytes(ms(8)), REQUEST_BYTES);
+    }
+}

@@ -1,0 +1,127 @@
+//! Chooses the number and the size of the Fetch requests for a backlog. Must not read a clock.
+//!
+//! A connection carries one answer in each round trip, and the broker's send buffer may limit it further. So a distant source needs more
+//! connections and larger answers. A thin link needs small answers, or they would exceed the time limit of a request.
+
+use std::time::Duration;
+
+/// Bytes in flight for each millisecond of a round trip: enough for 1 GB/s.
+const BYTES_PER_MILLISECOND: usize = 1 << 20;
+
+/// Bytes in flight from a source nearby.
+const NEARBY_BYTES: usize = 6 << 20;
+
+/// The requests in flight to a source nearby, and to any source.
+const NEARBY_REQUESTS: usize = 2;
+const MOST_REQUESTS: usize = 32;
+
+/// Smaller requests cost a broker more than they bring.
+const LEAST_BYTES: usize = 256 << 10;
+
+/// An answer should take at most this much longer than a round trip.
+const TRANSFER: Duration = Duration::from_secs(1);
+
+/// The measured way to a source broker.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Distance {
+    round_trip: Option<Duration>,
+    /// The bytes that a connection carries in `TRANSFER`.
+    transfer_bytes: usize,
+    /// A broker sends at least a whole batch, even if the request asks for less.
+    batch_bytes: usize,
+}
+
+/// The requests for a backlog.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Requests {
+    /// Requests in flight, at least 1.
+    pub count: usize,
+    /// The size of each answer.
+    pub bytes: usize,
+}
+
+impl Distance {
+    /// Notes the time of any request. The shortest time is the round trip.
+    pub fn measured(&mut self, took: Duration) {
+        self.round_trip = Some(self.round_trip.map_or(took, |known| known.min(took)));
+    }
+
+    /// Notes an answer with records, and the size of its largest batch.
+    pub fn answered(&mut self, bytes: usize, batch_bytes: usize, took: Duration) {
+        let aim = TRANSFER.saturating_add(self.round_trip.unwrap_or_default());
+        let carried = bytes.saturating_mul(millis(aim)) / millis(took).max(1);
+        // A small, quick answer says nothing about the bandwidth.
+        if took > aim || carried > self.transfer_bytes {
+            self.transfer_bytes = carried;
+        }
+        self.batch_bytes = batch_bytes.max(self.batch_bytes - self.batch_bytes / 8);
+    }
+
+    /// The requests for the backlog of some partitions. Together they ask for at most `memory_bytes`.
+    pub fn requests(&self, partitions: usize, memory_bytes: usize) -> Requests {
+        let round_trip = millis(self.round_trip.unwrap_or_default());
+        let in_flight = round_trip.saturating_mul(BYTES_PER_MILLISECOND);
+        let in_flight = in_flight.max(NEARBY_BYTES).min(memory_bytes);
+        let least = LEAST_BYTES.max(self.batch_bytes);
+        let count = (round_trip / 2).clamp(NEARBY_REQUESTS, MOST_REQUESTS);
+        let count = count.min(partitions).min(in_flight / least).max(1);
+        // A single partition fetches its next answer while its last answer is appended.
+        let bytes = (in_flight / count.max(2)).min(self.transfer_bytes);
+        Requests {
+            count,
+            bytes: bytes.max(least).min(memory_bytes).max(1),
+        }
+    }
+}
+
+fn millis(time: Duration) -> usize {
+    usize::try_from(time.as_millis()).unwrap_or(usize::MAX)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const KIB: usize = 1 << 10;
+    const MIB: usize = 1 << 20;
+
+    #[test]
+    fn requests_follow_round_trip_bandwidth_and_memory() {
+        // round trip and time of 4 MiB in ms, largest batch, partitions, memory; requests and their size
+        for (case, round_trip, took, batch, partitions, memory, count, bytes) in [
+            ("nearby", 0, 4, KIB, 100, 32 * MIB, 2, 3 * MIB),
+            ("next region", 20, 30, KIB, 100, 32 * MIB, 10, 2 * MIB),
+            ("overseas", 100, 110, KIB, 100, 32 * MIB, 32, MIB),
+            ("few partitions", 100, 110, KIB, 4, 32 * MIB, 4, 8 * MIB),
+            ("one partition", 100, 110, KIB, 1, 32 * MIB, 1, 16 * MIB),
+            ("thin link", 100, 8_800, KIB, 4, 32 * MIB, 4, 512 * KIB),
+            (
+                "large batches",
+                100,
+                110,
+                8 * MIB,
+                100,
+                32 * MIB,
+                4,
+                8 * MIB,
+            ),
+            ("little memory", 100, 110, KIB, 100, 9 * KIB, 1, 9 * KIB),
+        ] {
+            let mut distance = Distance::default();
+            distance.measured(Duration::from_millis(round_trip));
+            distance.measured(Duration::from_millis(took));
+            distance.answered(4 * MIB, batch, Duration::from_millis(took));
+            let found = distance.requests(partitions, memory);
+            assert_eq!(found, Requests { count, bytes }, "{case}");
+        }
+    }
+
+    #[test]
+    fn only_a_slow_answer_makes_requests_smaller() {
+        let mut distance = Distance::default();
+        for (bytes, took, next) in [(MIB, 10, 3 * MIB), (10, 10, 3 * MIB), (3 * MIB, 3_000, MIB)] {
+            distance.answered(bytes, 10, Duration::from_millis(took));
+            assert_eq!(distance.requests(9, 32 * MIB).bytes, next);
+        }
+    }
+}

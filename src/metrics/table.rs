@@ -1,0 +1,104 @@
+//! Makes a struct and its registration of a table of metrics. Must not know any metric.
+
+use std::collections::HashMap;
+
+use prometheus::core::{
+    Atomic, Collector, GenericCounter, GenericCounterVec, GenericGauge, GenericGaugeVec, MetricVec,
+    MetricVecBuilder,
+};
+use prometheus::{Opts, Registry, Result};
+
+/// Each row has a field, its type, and the name, help and labels of the metric.
+macro_rules! table {
+    ($($visible:vis $field:ident: $kind:ty = $name:literal, $help:literal, $labels:expr;)*) => {
+        /// All metrics. Clones share the numbers.
+        #[derive(Clone, Debug)]
+        pub struct Metrics {
+            registry: prometheus::Registry,
+            of_partitions: partition::Table,
+            $(#[doc = $help] $visible $field: $kind,)*
+        }
+
+        impl Metrics {
+            fn registered() -> prometheus::Result<Self> {
+                let registry = prometheus::Registry::new();
+                Ok(Self {
+                    $($field: table::register(&registry, $name, $help, $labels)?,)*
+                    of_partitions: partition::Table::default(),
+                    registry,
+                })
+            }
+
+            /// Removes all series of a mirror. If the mirror starts again, its counters begin at 0.
+            pub fn remove_mirror(&self, mirror: &str) {
+                self.of_partitions.remove_mirror(mirror);
+                $(table::Kind::remove_mirror(&self.$field, mirror);)*
+            }
+        }
+    };
+}
+pub(super) use table;
+
+/// A type of metric.
+pub(super) trait Kind: Collector + Clone + 'static {
+    fn make(opts: Opts, labels: &[&str]) -> Result<Self>;
+
+    fn remove_mirror(&self, _mirror: &str) {}
+}
+
+pub(super) fn register<K: Kind>(
+    registry: &Registry,
+    name: &str,
+    help: &str,
+    labels: &[&str],
+) -> Result<K> {
+    let metric = K::make(Opts::new(name, help), labels)?;
+    registry.register(Box::new(metric.clone()))?;
+    Ok(metric)
+}
+
+impl<P: Atomic + 'static> Kind for GenericGauge<P> {
+    fn make(opts: Opts, _labels: &[&str]) -> Result<Self> {
+        Self::with_opts(opts)
+    }
+}
+
+impl<P: Atomic + 'static> Kind for GenericCounter<P> {
+    fn make(opts: Opts, _labels: &[&str]) -> Result<Self> {
+        Self::with_opts(opts)
+    }
+}
+
+impl<P: Atomic + 'static> Kind for GenericGaugeVec<P> {
+    fn make(opts: Opts, labels: &[&str]) -> Result<Self> {
+        Self::new(opts, labels)
+    }
+
+    fn remove_mirror(&self, mirror: &str) {
+        remove_series(self, mirror);
+    }
+}
+
+impl<P: Atomic + 'static> Kind for GenericCounterVec<P> {
+    fn make(opts: Opts, labels: &[&str]) -> Result<Self> {
+        Self::new(opts, labels)
+    }
+
+    fn remove_mirror(&self, mirror: &str) {
+        remove_series(self, mirror);
+    }
+}
+
+fn remove_series<B: MetricVecBuilder>(all: &MetricVec<B>, mirror: &str) {
+    for family in all.collect() {
+        for series in family.get_metric() {
+            let labels = series.get_label().iter();
+            let labels: HashMap<&str, &str> =
+                labels.map(|label| (label.name(), label.value())).collect();
+            if labels.get("mirror") == Some(&mirror) {
+                // An error means that the series is already gone.
+                all.remove(&labels).ok();
+            }
+        }
+    }
+}

@@ -1,0 +1,248 @@
+//! Fetches partitions that are behind, in turns and on connections of their own. So the long poll of all other partitions stays small and
+//! quick. Must not choose the sizes of requests: `domain::distance` does.
+
+use std::collections::{BTreeSet, VecDeque};
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use super::Mirror;
+use super::fetching::{Asked, FetcherKey};
+use super::partition::{Partition, PartitionKey};
+use crate::domain::distance::Distance;
+use crate::kafka::cluster::Lane;
+use crate::kafka::fetcher::Fetcher;
+
+/// The partitions that have their turn in a request. A broker looks at each of them, even if the answer is full.
+const PARTITIONS_PER_REQUEST: usize = 32;
+
+/// A request names all waiting partitions this often, so that their lag stays current.
+const ENDS_EVERY: Duration = Duration::from_secs(1);
+
+/// The partitions of a fetcher whose records did not fit into its answer.
+#[derive(Debug, Default)]
+pub(super) struct Backlog {
+    /// Each member waits, or is in a request.
+    members: BTreeSet<PartitionKey>,
+    waiting: VecDeque<PartitionKey>,
+    idle: Vec<(Lane, Fetcher)>,
+    pub(super) in_flight: usize,
+    pub(super) distance: Distance,
+    asked_at: Option<Instant>,
+    all_asked_at: Option<Instant>,
+}
+
+impl Backlog {
+    pub(super) fn has(&self, key: PartitionKey) -> bool {
+        self.members.contains(&key)
+    }
+
+    /// Takes back the fetcher of a request that has ended.
+    pub(super) fn release(&mut self, lane: Lane, fetcher: Fetcher) {
+        self.in_flight = self.in_flight.saturating_sub(1);
+        self.idle.push((lane, fetcher));
+    }
+}
+
+impl Partition {
+    /// The decided offsets of the source that are not fetched yet.
+    pub(super) fn unfetched(&self) -> i64 {
+        let end = self.logs.source_ends.map(|ends| ends.last_stable_offset);
+        end.map_or(0, |end| end.saturating_sub(self.queue.reading.offset))
+    }
+}
+
+impl Mirror {
+    /// True if the source has records of the partition ready, and the partition waits for its turn.
+    pub(super) fn is_in_backlog(&self, key: PartitionKey) -> bool {
+        let fetcher = self.partitions.get(&key).and_then(|one| one.source.fetcher);
+        let seat = fetcher.and_then(|fetcher| self.fetchers.get(&fetcher));
+        seat.is_some_and(|seat| seat.backlog.has(key))
+    }
+
+    /// Takes over the partitions for which a long poll has left records behind. The smallest backlog has the next turn.
+    pub(super) fn enter_backlog(&mut self, key: FetcherKey, wanted: &[Asked]) {
+        let Some(seat) = self.fetchers.get_mut(&key) else {
+            return;
+        };
+        let behind = wanted.iter().filter_map(|asked| {
+            let partition = self.partitions.get(&asked.key)?;
+            let is_behind = partition.unfetched() > 0 && !partition.queue.reading.lacks_batch();
+            is_behind.then(|| (partition.unfetched(), asked.key))
+        });
+        for (_, member) in behind.collect::<BTreeSet<_>>().into_iter().rev() {
+            if seat.backlog.members.insert(member) {
+                seat.backlog.waiting.push_front(member);
+            }
+        }
+    }
+
+    /// Sends as many requests as the memory allows. Source brokers take turns.
+    pub(super) fn fetch_backlogs(&mut self) {
+        let seats = self.fetchers.iter();
+        let turns: BTreeSet<_> = seats
+            .filter(|(_, seat)| !seat.backlog.members.is_empty())
+            .map(|(key, seat)| (seat.backlog.asked_at, *key))
+            .collect();
+        for (_, key) in &turns {
+            let rivals = turns
+                .iter()
+                .filter(|(_, one)| one.destination == key.destination);
+            let memory_bytes = self.fetch_pace.request_bytes(self.budget.backlog_bytes());
+            let memory_bytes = memory_bytes / rivals.count().max(1);
+            while self.fetch_backlog(*key, memory_bytes).is_some() {}
+        }
+    }
+
+    /// Sends the next request of a backlog, if a request is due.
+    fn fetch_backlog(&mut self, key: FetcherKey, memory_bytes: usize) -> Option<()> {
+        let config = self.parts.config.fetch;
+        let backlog = &mut self.fetchers.get_mut(&key)?.backlog;
+        let requests = backlog
+            .distance
+            .requests(backlog.members.len(), memory_bytes);
+        let turns = backlog
+            .members
+            .len()
+            .div_ceil(requests.count)
+            .clamp(1, PARTITIONS_PER_REQUEST);
+        let (max_bytes, partition_bytes) = config.backlog_sizes(requests.bytes, turns);
+        if backlog.in_flight >= requests.count
+            || !self.budget.has_room_for_backlog(key.destination, max_bytes)
+        {
+            return None;
+        }
+        let now = Instant::now();
+        let asks_all = backlog.members.len() > requests.count.saturating_mul(turns)
+            && backlog.all_asked_at.is_none_or(|at| at + ENDS_EVERY <= now);
+        let mut members = Vec::new();
+        for _ in 0..backlog.waiting.len() {
+            let member = backlog.waiting.pop_front()?;
+            let partition = self.partitions.get(&member).filter(|partition| {
+                partition.source.fetcher == Some(key)
+                    && partition.unfetched() > 0
+                    && partition.may_fetch(&self.topics)
+            });
+            match partition {
+                None => {
+                    backlog.members.remove(&member);
+                    self.eager_fetchers.insert(key);
+                }
+                Some(partition) if partition.queue.bytes() > partition_bytes => {
+                    backlog.waiting.push_back(member)
+                }
+                Some(_) => members.push(member),
+            }
+            if members.len() >= turns && !asks_all {
+                break;
+            }
+        }
+        if members.is_empty() {
+            return None;
+        }
+        if asks_all {
+            backlog.all_asked_at = Some(now);
+        }
+        backlog.asked_at = Some(now);
+        backlog.in_flight = backlog.in_flight.saturating_add(1);
+        let seat = backlog.idle.pop();
+        let seat = seat.unwrap_or_else(|| (self.next_lane(), Fetcher::without_session()));
+        self.send_fetch(
+            key,
+            seat,
+            &members,
+            (max_bytes, partition_bytes),
+            (1, config.max_wait),
+        );
+        Some(())
+    }
+
+    /// Gives the partitions of an ended request their next turn, or returns them to the long poll.
+    pub(super) fn end_turn(&mut self, key: FetcherKey, wanted: &[Asked], is_answered: bool) {
+        let Some(seat) = self.fetchers.get_mut(&key) else {
+            return;
+        };
+        let backlog = &mut seat.backlog;
+        let (mut crowded_out, mut left, mut is_filling) = (Vec::new(), Vec::new(), false);
+        for asked in wanted {
+            let partition = self.partitions.get(&asked.key).filter(|_| is_answered);
+            let advanced = partition.is_some_and(|one| one.queue.reading.offset > asked.offset);
+            let is_behind = partition.is_some_and(|one| one.unfetched() > 0);
+            // A broker fills its answer in the order of the request.
+            is_filling |= advanced;
+            if is_behind && advanced {
+                backlog.waiting.push_back(asked.key);
+            } else if is_behind && is_filling {
+                crowded_out.push(asked.key);
+            } else {
+                backlog.members.remove(&asked.key);
+                left.push(asked);
+            }
+        }
+        for member in crowded_out.into_iter().rev() {
+            backlog.waiting.push_front(member);
+        }
+        for asked in left.into_iter().filter(|_| is_answered) {
+            self.note_silence(asked.key, asked.offset);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::domain::types::BrokerId;
+    use crate::kafka::fetcher::FetchOutcome;
+    use crate::mirror::Event;
+    use crate::mirror::fetching::Ended;
+    use crate::mirror::rig::{Rig, answer};
+    use crate::wire::empties::Empties;
+
+    /// An answer with these offsets of a log that ends at 40.
+    fn with(first: i64, end: i64) -> FetchOutcome {
+        let batch = Empties::default().batch(first, end, usize::MAX, 0).unwrap();
+        FetchOutcome {
+            record_bytes: batch.bytes.len(),
+            ..answer(40, 40, vec![batch])
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_partition_stays_in_the_backlog_while_it_advances_and_is_behind() {
+        let empty = answer(40, 40, Vec::new());
+        for (outcome, stays) in [(with(20, 30), true), (with(20, 40), false), (empty, false)] {
+            let mut rig = Rig::new();
+            let key = rig.mirroring(10);
+            rig.fetched(key, with(10, 20));
+            assert!(rig.mirror.is_in_backlog(key) && !rig.is_fetching(key));
+            let source = &rig.partition(key).source;
+            let ended = Ended {
+                key: source.fetcher.unwrap(),
+                lane: Lane::Fetch(99),
+                fetcher: Fetcher::without_session(),
+                wanted: vec![Asked {
+                    key,
+                    offset: 20,
+                    epoch: source.epoch,
+                }],
+                took: Duration::from_secs(1),
+                outcome: Ok(outcome),
+            };
+            rig.hear(Event::Fetched(Box::new(ended)));
+            assert_eq!(rig.mirror.is_in_backlog(key), stays);
+            assert_eq!(rig.is_fetching(key), !stays, "in the long poll");
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn backlogs_leave_memory_for_long_polls() {
+        let mut rig = Rig::new();
+        let key = rig.mirroring(10);
+        let (budget, mut held) = (&mut rig.mirror.budget, Vec::new());
+        while budget.has_room_for_backlog(BrokerId(1), 1 << 20) {
+            held.push(budget.hold(BrokerId(1), 1 << 20));
+        }
+        rig.fetched(key, with(10, 40));
+        assert!(rig.is_fetching(key));
+    }
+}

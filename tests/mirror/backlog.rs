@@ -1,0 +1,75 @@
+//! A mirror that is far behind: from a distant source, and under a limit of bytes.
+
+use std::time::Duration;
+
+use crate::support::HANG;
+use crate::support::daemon::{Daemon, config};
+use crate::support::kafka::{KafkaCluster, shared_pair, unique};
+use crate::support::pairs::proxied_pair;
+use crate::support::producer::{Producer, ProducerOptions, TestRecord, records};
+use crate::support::proxy::{Action, Rule};
+use crate::support::status::reason;
+use crate::support::steps::{arrives, end_of, produce, reconfigure};
+
+/// A topic with so many batches of 10 KB in each partition.
+async fn filled(source: &KafkaCluster, partitions: i32, batches: usize) -> String {
+    let topic = unique("backlog");
+    source.create_topic(&topic, partitions, 1, &[]).await;
+    let options = ProducerOptions::default().codec("none").batches_of(1);
+    let producer = Producer::new(&source.direct_bootstrap(), &options).await;
+    for partition in 0..partitions {
+        let record =
+            |number| TestRecord::new(&format!("{partition}/{number}"), &"x".repeat(10_000));
+        let records: Vec<_> = (0..batches).map(record).collect();
+        producer.produce(&topic, partition, &records).await;
+    }
+    topic
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_distant_backlog_of_several_topics_is_copied_although_answers_are_lost() {
+    const FETCH: i16 = 1;
+    let turn = proxied_pair().await;
+    let (source, destination) = (turn.source, turn.destination);
+    let topics = [filled(source, 6, 50).await, filled(source, 6, 50).await];
+    let topics = topics.each_ref().map(String::as_str);
+    source
+        .proxy()
+        .add(Rule::on(FETCH, Action::CutAnswer).after(4).times(2));
+    source
+        .proxy()
+        .add(Rule::always(Action::DelayAnswer(Duration::from_millis(40))));
+    let (from, to) = (source.bootstrap(), destination.direct_bootstrap());
+    let mut daemon = Daemon::start(&config(&from, &to, &topics, "[limits]\nmemory = \"4MiB\""));
+    arrives(source, destination, &topics).await;
+    // The partitions are back in the long poll.
+    produce(source, topics[0], 3, &records(1, 5)).await;
+    arrives(source, destination, &topics).await;
+    assert_eq!(
+        daemon.metric_sum("truemirror_failures_total", &[]).await,
+        0.0
+    );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_limit_explains_the_lag_lets_other_partitions_pass_and_ends_with_a_reload() {
+    let (source, destination) = shared_pair().await;
+    for table in ["fetch", "append"] {
+        // The backlog would take longer than any wait of a test.
+        let (behind, current) = (filled(source, 1, 500).await, filled(source, 1, 1).await);
+        let limit = format!("[mirror.{table}]\nmax_bytes_per_second = \"10KiB\"");
+        let (from, to) = (source.bootstrap(), destination.bootstrap());
+        let mut daemon = Daemon::start(&config(&from, &to, &[&behind, &current], &limit));
+        let key = format!("mirror.{table}.max_bytes_per_second");
+        daemon
+            .wait_until(&key, HANG, |status| {
+                reason(status, &behind, 0).contains(&key)
+            })
+            .await;
+        produce(source, &current, 0, &records(1, 5)).await;
+        arrives(source, destination, &[&current]).await;
+        assert!(end_of(destination, &behind).await < 500);
+        reconfigure(&daemon, &limit, "");
+        arrives(source, destination, &[&behind]).await;
+    }
+}
