@@ -200,6 +200,10 @@ impl Mirror {
         let Some(partition) = self.partitions.get_mut(&key) else {
             return;
         };
+        // The next owner could not tell a filled gap from a hole, so the gap is recorded first.
+        if partition.recorded.may_lack_gap() {
+            return;
+        }
         let effect = partition.machine.fill(hole.end_offset);
         if partition.machine.is_filling() {
             partition.queue.begin_hole(Instant::now());

@@ -61,6 +61,11 @@ impl Recorded {
         waiting.unwrap_or(self.value.doubts)
     }
 
+    /// True if the state topic may lack a known gap.
+    pub(super) fn may_lack_gap(&self) -> bool {
+        self.doubts().gap.is_some() && !self.is_settled()
+    }
+
     /// After a successful append: the write that resets the number of failed attempts, if there were any.
     pub(super) fn heals(&self) -> Option<PartitionWrite> {
         let heals = self.value.state == PartitionState::Mirroring
