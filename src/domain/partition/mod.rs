@@ -277,7 +277,10 @@ impl<T: Moment> Life<T> {
             (DesiredState::Paused, _) => Next::Rest,
             (DesiredState::Mirroring, S::Failed) if scene.topic_is_another => Next::BeginAnew,
             // A retry is under way. The state topic has its result later.
-            (DesiredState::Mirroring, S::Failed) if works => Next::GoOn,
+            (DesiredState::Mirroring, S::Failed) if matches!(self, Self::Aligning { .. }) => {
+                Next::GoOn
+            }
+            // Also while copying: a slow write of FAILED can arrive after its retry, and only a retry writes MIRRORING again.
             (DesiredState::Mirroring, S::Failed) => Next::Retry,
             (DesiredState::Mirroring, S::Paused) => Next::Write(S::Mirroring),
             (DesiredState::Mirroring, S::Unknown | S::Stopped) => Next::Write(S::LogTruncation),
@@ -420,7 +423,7 @@ mod tests {
         // The life, the step if no write is on its way, the step otherwise, and whether a recorded failure is retried.
         for (life, settled, unsettled, retries) in [
             (Life::aligning(), Next::GoOn, Next::GoOn, false),
-            (Life::aligning().copying(), Next::GoOn, Next::GoOn, false),
+            (Life::aligning().copying(), Next::GoOn, Next::GoOn, true),
             (Life::Resting, Next::Start, Next::Start, true),
             (failed(retry, false), Next::Start, Next::GoOn, true),
             (failed(retry, true), Next::Start, Next::Start, true),
