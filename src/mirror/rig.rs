@@ -3,7 +3,7 @@
 //! No request of the mirror is ever sent. Time stands still except in [`Rig::pass`], so tests run under a paused clock.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use futures::FutureExt;
@@ -100,7 +100,9 @@ pub(super) fn parts(
     group: GroupHandle,
     metrics: Metrics,
 ) -> (MirrorParts, Channels) {
-    let mut config = Config::parse("test", CONFIG).unwrap();
+    // Its regular expressions are slow to build, and the model starts many mirrors.
+    static PARSED: LazyLock<Config> = LazyLock::new(|| Config::parse("test", CONFIG).unwrap());
+    let mut config = PARSED.clone();
     config.verify.enabled = false;
     let entry = TopicEntry {
         partitions: 1,

@@ -63,6 +63,7 @@ const OFFSET_OUT_OF_RANGE: ErrorCode = ErrorCode(1);
 const LEADER_NOT_AVAILABLE: ErrorCode = ErrorCode(5);
 const NOT_LEADER: ErrorCode = ErrorCode(6);
 const REQUEST_TIMED_OUT: ErrorCode = ErrorCode(7);
+const DENIED: ErrorCode = ErrorCode(29);
 const FENCED_LEADER_EPOCH: ErrorCode = ErrorCode(74);
 const UNKNOWN_LEADER_EPOCH: ErrorCode = ErrorCode(75);
 
@@ -81,6 +82,10 @@ pub(super) struct Weather {
     pub(super) empty: u32,
     /// Followers take seconds to catch up.
     pub(super) slow: u32,
+    /// A batch is refused for lack of a right.
+    pub(super) denied: u32,
+    /// Control records are written, and the connection is closed seconds later without an answer.
+    pub(super) unconfirmed: u32,
 }
 
 #[derive(Debug)]
@@ -91,6 +96,8 @@ pub(super) struct State {
     /// Brokers that answer.
     pub(super) alive: BTreeSet<i32>,
     pub(super) weather: Weather,
+    /// A fetch beyond the end of the log is out of range, whatever its epoch is.
+    pub(super) has_lost_epochs: bool,
     dice: StdRng,
 }
 
@@ -123,6 +130,7 @@ impl Kafka {
                 epoch: LeaderEpoch(1),
                 alive: BROKERS.into(),
                 weather: Weather::default(),
+                has_lost_epochs: false,
                 dice: StdRng::seed_from_u64(seed),
             }),
             changed: Notify::new(),
@@ -244,7 +252,12 @@ impl Kafka {
                 let weather = state.weather;
                 let mut chance = |percent: u32| state.dice.random_range(0..100) < percent;
                 let (closed, lost) = (chance(weather.closed), chance(weather.lost));
-                let is_late = chance(weather.late);
+                let is_marker = asked.header.api_key == WriteTxnMarkersRequest::API_KEY;
+                let is_unconfirmed = is_marker && chance(weather.unconfirmed);
+                let (lost, is_late) = (
+                    lost || is_unconfirmed,
+                    is_unconfirmed || chance(weather.late),
+                );
                 let pause = if is_late { 500..9_000 } else { 0..4 };
                 (closed, lost, state.dice.random_range(pause))
             };
@@ -433,6 +446,9 @@ impl Kafka {
         let appended = self.change(|state| {
             let refusal = state.refusal(broker, LeaderEpoch::NONE);
             refusal.ok()?;
+            if state.dice.random_range(0..100) < state.weather.denied {
+                return Err(DENIED);
+            }
             let epoch = state.epoch;
             let (base_offset, is_repeated) = state.log.produce(epoch, records)?;
             Ok::<_, ErrorCode>((base_offset, is_repeated, state.log.end()))
@@ -550,7 +566,7 @@ impl State {
             return found;
         }
         let from = wanted.fetch_offset;
-        if wanted.last_fetched_epoch != LeaderEpoch::NONE {
+        if wanted.last_fetched_epoch != LeaderEpoch::NONE && !self.has_lost_epochs {
             let (epoch, end_offset) = log.end_of(wanted.last_fetched_epoch);
             if epoch < wanted.last_fetched_epoch || end_offset < from {
                 found.diverging_epoch = EpochEndOffset { epoch, end_offset };
@@ -631,7 +647,18 @@ impl Asked {
 }
 
 fn versions() -> ApiVersionsResponse {
-    let api_keys = (0..100).map(|api_key| ApiVersion {
+    let known = [
+        ApiVersionsRequest::API_KEY,
+        MetadataRequest::API_KEY,
+        DescribeConfigsRequest::API_KEY,
+        ListOffsetsRequest::API_KEY,
+        DescribeProducersRequest::API_KEY,
+        DeleteRecordsRequest::API_KEY,
+        FetchRequest::API_KEY,
+        ProduceRequest::API_KEY,
+        WriteTxnMarkersRequest::API_KEY,
+    ];
+    let api_keys = known.into_iter().map(|api_key| ApiVersion {
         api_key,
         min_version: 0,
         max_version: 20,

@@ -245,6 +245,7 @@ impl Log {
     pub(super) fn truncate(&mut self, end: i64) {
         self.batches
             .retain(|batch| batch.header.end_offset() <= end);
+        self.high_watermark = self.high_watermark.min(end);
         self.producers.clear();
         for batch in &self.batches {
             remember(&mut self.producers, &batch.header);

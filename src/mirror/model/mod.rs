@@ -4,23 +4,28 @@
 //!
 //! The mirror is the real one, with its client and its decisions; only brokers, the group and the state topic are models. Its clock stands
 //! still while there is work to do, so a schedule of minutes takes milliseconds.
+//!
+//! This file has the events, `schedule` their order, and `promises` the invariants.
 
 mod kafka;
 mod log;
 mod process;
+mod promises;
+mod schedule;
 
 use std::fmt::Write as _;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 
 use self::kafka::{BROKERS, Kafka, Weather};
-use self::process::{Process, key};
-use crate::coordinator::{Handle, InMemory};
+use self::process::{Process, States, key};
+use self::promises::Excuses;
+use crate::coordinator::Handle;
 use crate::domain::shard::{PartitionWrite, TopicChange};
 use crate::domain::state::PartitionState;
 use crate::domain::state_log::{Doubts, PartitionValue, TopicValue};
@@ -28,25 +33,16 @@ use crate::domain::types::ProducerId;
 use crate::kafka::cluster::Side;
 use crate::metrics::Metrics;
 
-/// Schedules of an ordinary run; `TRUEMIRROR_SCHEDULES` says another number.
-const SCHEDULES: u64 = 200;
-
-/// Within this time a partition reaches what is wanted, once nothing disturbs.
-const SETTLED: Duration = Duration::from_secs(600);
-
 struct World {
     dice: StdRng,
     source: Kafka,
     destination: Kafka,
-    states: InMemory,
+    states: Arc<States>,
     operator: Handle,
     processes: Vec<Process>,
     /// The process that the group gives the partition.
     owner: usize,
-    /// Nobody expects its last records.
-    is_source_gone: bool,
-    /// An operator has cleared the record of gaps.
-    has_taken_note: bool,
+    excuses: Excuses,
     begun: Instant,
     story: String,
 }
@@ -56,13 +52,15 @@ impl World {
         let mut dice = StdRng::seed_from_u64(seed);
         let source = Kafka::new(Side::Source, dice.random());
         let destination = Kafka::new(Side::Destination, dice.random());
-        let states = InMemory::default();
+        let states = Arc::new(States::default());
         let mut processes = Vec::new();
         for _ in 0..2 {
             let fate = StdRng::seed_from_u64(dice.random());
             processes.push(Process::start(&source, &destination, &states, fate));
         }
-        let operator = states.handle(Metrics::new("0").unwrap(), || (Duration::ZERO, true, true));
+        let operator = states
+            .topic
+            .handle(Metrics::new("0").unwrap(), || (Duration::ZERO, true, true));
         let mirror = key().mirror;
         let remembered = operator.remember_mirror(Arc::clone(&mirror), "source".into(), false, 1);
         remembered.await.unwrap();
@@ -81,10 +79,9 @@ impl World {
             operator,
             processes,
             owner: 0,
-            is_source_gone: false,
-            has_taken_note: false,
+            excuses: Excuses::default(),
             begun: Instant::now(),
-            story: String::new(),
+            story: format!("seed {seed}\n"),
         };
         for _ in 0..world.dice.random_range(0..8) {
             world.write();
@@ -93,12 +90,18 @@ impl World {
             sleep(Duration::from_millis(100)).await;
             world.retain();
         }
+        world.excuses.prefix_end = world.source.state().log.start;
         world.processes[0].give(true);
         world
     }
 
     fn chance(&mut self, percent: u32) -> bool {
         self.dice.random_range(0..100) < percent
+    }
+
+    /// Less than `most` milliseconds pass.
+    async fn pause(&mut self, most: u64) {
+        sleep(Duration::from_millis(self.dice.random_range(0..most))).await;
     }
 
     fn note(&mut self, words: impl AsRef<str>) {
@@ -127,6 +130,17 @@ impl World {
         self.note(format!("the source ends at {end}"));
     }
 
+    /// An application writes outside of transactions, and followers have the records at once.
+    fn write_plain(&mut self) {
+        let count = self.dice.random_range(1..6);
+        let end = self.source.change(|state| {
+            state.log.write(state.epoch, count, |_| true, None);
+            state.log.high_watermark = state.log.end();
+            state.log.end()
+        });
+        self.note(format!("the source ends at {end}"));
+    }
+
     /// Retention removes records from the source.
     fn retain(&mut self) {
         let most = self.dice.random_range(0..=100);
@@ -144,14 +158,15 @@ impl World {
     }
 
     /// Retention removes records before they are copied.
-    async fn overtake(&mut self) {
+    async fn overtake(&mut self, write: fn(&mut Self)) {
         let owner = self.owner;
         self.note(format!("process {owner} is frozen"));
         self.processes[owner].freeze(true);
+        // A fetch in flight still gets the first records.
         for _ in 0..3 {
-            self.write();
+            write(self);
+            sleep(Duration::from_millis(70)).await;
         }
-        sleep(Duration::from_millis(100)).await;
         self.remove(100);
         self.thaw(owner);
     }
@@ -164,6 +179,8 @@ impl World {
             late: percent(4),
             empty: percent(30),
             slow: percent(40),
+            denied: 0,
+            unconfirmed: percent(10),
         }
     }
 
@@ -194,7 +211,7 @@ impl World {
     /// Something happens to a process.
     async fn shake(&mut self) {
         let at = self.dice.random_range(0..2);
-        match self.dice.random_range(0..6) {
+        match self.dice.random_range(0..7) {
             0 => {
                 self.note(format!("process {at} is killed and started again"));
                 let fate = StdRng::seed_from_u64(self.dice.random());
@@ -212,8 +229,30 @@ impl World {
                 let pause = Duration::from_millis(self.dice.random_range(0..60));
                 self.processes[self.owner].waver(pause).await;
             }
+            4 => self.lose_lease(),
             _ => self.hand_over().await,
         }
+    }
+
+    fn lose_lease(&mut self) {
+        self.note("the owner's heartbeats get no answer");
+        self.processes[self.owner].lose_lease();
+    }
+
+    fn trouble_states(&mut self, is_troubled: bool) {
+        self.note(format!("the state topic is troubled: {is_troubled}"));
+        self.states
+            .is_troubled
+            .store(is_troubled, Ordering::Relaxed);
+    }
+
+    /// The destination refuses batches for a while, so the partition fails and is tried again.
+    async fn deny(&mut self) {
+        self.note("the destination refuses batches");
+        self.destination.change(|state| state.weather.denied = 100);
+        self.write();
+        self.pause(1_000).await;
+        self.destination.change(|state| state.weather.denied = 0);
     }
 
     fn thaw(&mut self, at: usize) {
@@ -251,8 +290,8 @@ impl World {
     /// An operator takes note of what the copy lacks, and has what is FAILED tried again.
     async fn recover(&mut self) {
         self.note("the operator says recover");
-        self.has_taken_note = true;
         let found = self.recorded();
+        self.excuses.noted_gaps.extend(found.doubts.gap);
         let failed = found.state == PartitionState::Failed;
         let write = PartitionWrite {
             state: failed.then_some(found.previous_state.retried_as()),
@@ -267,14 +306,36 @@ impl World {
             .await;
     }
 
+    /// An operator's `recover` overtakes some of the next writes of the owner. If it clears a gap, the coordinator refuses the write.
+    async fn meddle(&mut self) {
+        for _ in 0..4 {
+            let asked = timeout(Duration::from_secs(2), self.states.asked.notified());
+            if asked.await.is_err() {
+                return;
+            }
+            if self.chance(50) {
+                self.recover().await;
+            }
+        }
+    }
+
+    /// Retention overtakes the copy again and again while gaps are slow to be recorded.
+    async fn outrun(&mut self) {
+        self.trouble_states(true);
+        for _ in 0..3 {
+            // An open transaction would hold retention back.
+            self.overtake(Self::write_plain).await;
+            self.pause(800).await;
+        }
+    }
+
     async fn disorder(&mut self, steps: u32, with_source: bool) {
         for _ in 0..steps {
             let pause = if self.chance(20) { 6_000 } else { 300 };
-            let pause = self.dice.random_range(0..pause);
-            sleep(Duration::from_millis(pause)).await;
+            self.pause(pause).await;
             match self.dice.random_range(0..10) {
                 0..3 => self.write(),
-                3 if with_source && self.chance(30) => self.overtake().await,
+                3 if with_source && self.chance(30) => self.overtake(Self::write).await,
                 3 if with_source => self.retain(),
                 4 if with_source => {
                     let source = self.source.clone();
@@ -285,6 +346,8 @@ impl World {
                     self.disturb(&destination, Side::Destination);
                 }
                 8 if self.chance(20) => self.recover().await,
+                9 if with_source && self.chance(20) => self.deny().await,
+                9 if with_source && self.chance(20) => self.outrun().await,
                 7 if with_source => {
                     let change = if self.chance(50) {
                         TopicChange::Pause
@@ -300,6 +363,7 @@ impl World {
 
     /// Nothing disturbs the destination and the processes any more.
     fn calm_here(&mut self) {
+        self.trouble_states(false);
         self.destination.revive();
         self.destination
             .change(|state| state.weather = Weather::default());
@@ -325,174 +389,5 @@ impl World {
 
     fn recorded(&self) -> PartitionValue {
         self.operator.model().partition(&key()).unwrap_or_default()
-    }
-
-    /// What is not yet as it should be.
-    fn lacks(&self, wanted: PartitionState) -> Option<String> {
-        let found = self.recorded();
-        if found.state != wanted {
-            return Some(format!("it is {found:?}, not {wanted}"));
-        }
-        let (source, destination) = (self.source.state(), self.destination.state());
-        let (from, to) = (&source.log, &destination.log);
-        if self.is_source_gone {
-            return None;
-        }
-        let more = to.high_watermark - from.end();
-        let is_whole = match wanted {
-            // A pause begins wherever the copy is.
-            PartitionState::Paused => true,
-            // Each process that works on a stop may leave a control record behind the copy.
-            PartitionState::Stopped => more > 0,
-            _ => more == 0 && to.start >= from.start,
-        };
-        (!is_whole).then(|| {
-            format!(
-                "the source has {}..{}, the copy {}..{}",
-                from.start,
-                from.end(),
-                to.start,
-                to.high_watermark
-            )
-        })
-    }
-
-    async fn settles(&mut self, wanted: PartitionState) {
-        let begun = Instant::now();
-        while let Some(lacks) = self.lacks(wanted) {
-            assert!(
-                begun.elapsed() < SETTLED,
-                "stands still: {lacks}\n{}",
-                self.story
-            );
-            sleep(Duration::from_millis(200)).await;
-        }
-        self.note(format!("{wanted} after {:?}", begun.elapsed()));
-        self.compare();
-    }
-
-    /// At every offset the copy has the record that consumers of the source see, or none where they see none.
-    fn compare(&self) {
-        let (source, destination) = (self.source.state(), self.destination.state());
-        let (seen, copied) = (source.log.visible(), destination.log.visible());
-        let gap = self.recorded().doubts.gap;
-        for offset in destination.log.start..destination.log.end() {
-            let (seen, copied) = (seen.get(&offset), copied.get(&offset));
-            // Retention removed it before it was copied.
-            let is_said =
-                self.has_taken_note || gap.is_some_and(|(from, end)| (from..end).contains(&offset));
-            let is_gap = copied.is_none() && offset < source.log.start && is_said;
-            // Whatever is open or not replicated when the source dies counts as aborted.
-            let is_lost = copied.is_none() && self.is_source_gone;
-            assert!(
-                seen == copied || is_gap || is_lost,
-                "offset {offset} has {copied:?}, the source {seen:?}\n{}",
-                self.story
-            );
-        }
-    }
-}
-
-async fn schedule(seed: u64) {
-    let mut world = World::new(seed).await;
-    let steps = world.dice.random_range(0..30);
-    world.disorder(steps, true).await;
-    world.calm();
-    world.order(TopicChange::Resume).await;
-    world.settles(PartitionState::Mirroring).await;
-    let (change, state) = if world.chance(30) {
-        (TopicChange::Pause, PartitionState::Paused)
-    } else {
-        (TopicChange::Stop, PartitionState::Stopped)
-    };
-    let is_stopped = state == PartitionState::Stopped;
-    world.is_source_gone = is_stopped && world.chance(40);
-    if world.chance(30) {
-        world.overtake().await;
-    }
-    if world.is_source_gone {
-        let steps = world.dice.random_range(0..8);
-        world.disorder(steps, false).await;
-        for _ in 0..world.dice.random_range(0..8) {
-            world.write();
-        }
-        let pause = world.dice.random_range(50..400);
-        sleep(Duration::from_millis(pause)).await;
-        world.note("the source dies");
-        world.source.die();
-    } else if is_stopped {
-        for _ in 0..world.dice.random_range(0..4) {
-            world.write();
-        }
-        // A stop takes open transactions for aborted, and what is not replicated is not the source's yet.
-        world.calm();
-        // A slow follower may have been on its way.
-        sleep(Duration::from_secs(5)).await;
-    }
-    world.order(change).await;
-    if world.chance(30) {
-        let pause = world.dice.random_range(0..60);
-        sleep(Duration::from_millis(pause)).await;
-        world.recover().await;
-    }
-    let steps = world.dice.random_range(0..6);
-    for _ in 0..steps {
-        let pause = world.dice.random_range(0..400);
-        sleep(Duration::from_millis(pause)).await;
-        if world.chance(50) {
-            world.shake().await;
-        } else {
-            let destination = world.destination.clone();
-            world.disturb(&destination, Side::Destination);
-        }
-    }
-    world.calm_here();
-    world.settles(state).await;
-}
-
-#[test]
-fn a_copy_never_differs_and_every_partition_reaches_what_is_wanted() {
-    // With RUST_LOG a schedule says what the processes log.
-    if let Ok(filter) = tracing_subscriber::EnvFilter::try_from_default_env() {
-        let shown = tracing_subscriber::fmt().with_env_filter(filter);
-        let _shown_already = shown.without_time().with_ansi(false).try_init();
-    }
-    let number = |name| std::env::var(name).ok().and_then(|text| text.parse().ok());
-    let first = number("TRUEMIRROR_SEED").unwrap_or(1);
-    let schedules = number("TRUEMIRROR_SCHEDULES").unwrap_or(SCHEDULES);
-    let next = AtomicU64::new(0);
-    std::thread::scope(|scope| {
-        for _ in 0..2 {
-            scope.spawn(|| {
-                loop {
-                    let at = next.fetch_add(1, Ordering::Relaxed);
-                    if at >= schedules {
-                        return;
-                    }
-                    let seed = first + at;
-                    let _told = Told(seed);
-                    let runtime = tokio::runtime::Builder::new_current_thread()
-                        .enable_time()
-                        .start_paused(true)
-                        .build()
-                        .unwrap();
-                    runtime.block_on(schedule(seed));
-                }
-            });
-        }
-    });
-}
-
-/// Says which schedule has failed.
-struct Told(u64);
-
-impl Drop for Told {
-    fn drop(&mut self) {
-        if std::thread::panicking() {
-            eprintln!(
-                "failed with TRUEMIRROR_SEED={} TRUEMIRROR_SCHEDULES=1",
-                self.0
-            );
-        }
     }
 }

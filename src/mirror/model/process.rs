@@ -1,11 +1,12 @@
 //! One process that runs the mirror, and its place in the group. Must not know the schedule.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use rand::Rng;
 use rand::rngs::StdRng;
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
@@ -27,6 +28,16 @@ pub(super) fn key() -> MirrorPartition {
     MirrorPartition::new(&"m".into(), &"t".into(), 0)
 }
 
+/// The state topic, as processes reach it.
+#[derive(Default)]
+pub(super) struct States {
+    pub(super) topic: InMemory,
+    /// Requests take seconds, and many fail.
+    pub(super) is_troubled: AtomicBool,
+    /// A request of a process is on its way.
+    pub(super) asked: Notify,
+}
+
 /// Ends when it is dropped, as after a SIGKILL.
 pub(super) struct Process {
     group: GroupHandle,
@@ -40,14 +51,20 @@ impl Process {
     pub(super) fn start(
         source: &Kafka,
         destination: &Kafka,
-        states: &InMemory,
+        states: &Arc<States>,
         mut fate: StdRng,
     ) -> Self {
         let (membership, group) = GroupHandle::alone(Duration::from_secs(36_000));
         let metrics = Metrics::new("0").unwrap();
-        let states = states.handle(metrics.clone(), move || {
-            let pause = Duration::from_millis(fate.random_range(0..30));
-            let mut happens = || fate.random_range(0..100) > 2;
+        let way = Arc::clone(states);
+        let states = states.topic.handle(metrics.clone(), move || {
+            way.asked.notify_waiters();
+            let (longest, failing) = match way.is_troubled.load(Ordering::Relaxed) {
+                true => (3_000, 30),
+                false => (30, 3),
+            };
+            let pause = Duration::from_millis(fate.random_range(0..longest));
+            let mut happens = || fate.random_range(0..100) >= failing;
             (pause, happens(), happens())
         });
         let clusters = (
@@ -86,6 +103,11 @@ impl Process {
             now.mirror.clear();
             now.mirror.extend(is_its.then(|| key().partition));
         });
+    }
+
+    /// Heartbeats get no answer until the next [`Process::give`], so the process may not decide.
+    pub(super) fn lose_lease(&self) {
+        self.group.set_contact(false);
     }
 
     /// Asks the owner to release the partition. False if its session has to end first.

@@ -1,0 +1,124 @@
+//! The invariants of the model. Must not change clusters or processes.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep};
+
+use super::World;
+use super::log::Content;
+use crate::domain::state::PartitionState;
+
+/// Within this time a partition reaches the wanted state, once nothing disturbs.
+const SETTLED: Duration = Duration::from_secs(600);
+
+/// The only reasons for which the copy may differ from the source.
+#[derive(Default)]
+pub(super) struct Excuses {
+    /// The source's log started here when the mirror began.
+    pub(super) prefix_end: i64,
+    /// The stop came before the first MIRRORING. If the stop is disturbed, the prefix can stay, as `docs/mirroring.md` says.
+    pub(super) may_keep_prefix: bool,
+    /// Gaps that an operator has seen and cleared.
+    pub(super) noted_gaps: Vec<(i64, i64)>,
+    /// A stop cannot get the last records. It may write control records from this offset on.
+    pub(super) given_up_from: Option<i64>,
+    /// Records that the source has shown, and then lost.
+    pub(super) lost_tail: BTreeMap<i64, Content>,
+}
+
+impl World {
+    /// True if the copy has a record that the source has lost.
+    fn has_diverged(&self) -> bool {
+        self.excuses
+            .lost_tail
+            .first_key_value()
+            .is_some_and(|(offset, lost)| {
+                self.destination.state().log.visible().get(offset) == Some(lost)
+            })
+    }
+
+    /// The difference between the partition and the wanted state, in words.
+    fn lacks(&self, wanted: PartitionState) -> Option<String> {
+        let wanted = match wanted {
+            PartitionState::Mirroring if self.has_diverged() => PartitionState::Failed,
+            wanted => wanted,
+        };
+        let found = self.recorded();
+        if found.state != wanted {
+            return Some(format!("it is {found:?}, not {wanted}"));
+        }
+        let (source, destination) = (self.source.state(), self.destination.state());
+        let (from, to) = (&source.log, &destination.log);
+        let more = to.high_watermark - from.end();
+        let is_whole = match wanted {
+            // A pause begins wherever the copy is.
+            PartitionState::Paused => true,
+            PartitionState::Failed => found.has_failed_for_good(),
+            // Each process that works on a stop may leave a control record behind the copy.
+            PartitionState::Stopped => {
+                to.high_watermark > self.excuses.given_up_from.unwrap_or_else(|| from.end())
+            }
+            _ => more == 0 && to.start >= from.start,
+        };
+        let (from, to) = (from.start..from.end(), to.start..to.high_watermark);
+        (!is_whole).then(|| format!("the source has {from:?}, the copy {to:?}"))
+    }
+
+    /// The partition reaches the wanted state. A diverged copy becomes FAILED in place of MIRRORING.
+    pub(super) async fn settles(&mut self, wanted: PartitionState) {
+        let begun = Instant::now();
+        while let Some(lacks) = self.lacks(wanted) {
+            assert!(
+                begun.elapsed() < SETTLED,
+                "stands still: {lacks}\n{}",
+                self.story
+            );
+            sleep(Duration::from_millis(200)).await;
+        }
+        self.note(format!("{wanted} after {:?}", begun.elapsed()));
+        self.compare();
+    }
+
+    /// At every offset the copy has the record that consumers of the source see, or none where they see none. Removed offsets count too,
+    /// because consumers of the copy may have passed them.
+    fn compare(&self) {
+        let has_diverged = self.has_diverged();
+        let (source, destination) = (self.source.state(), self.destination.state());
+        let (mut seen, copied) = (source.log.visible(), destination.log.visible());
+        let (excuses, story) = (&self.excuses, &self.story);
+        if has_diverged {
+            // No record of the new log may follow a record of the lost log.
+            seen.retain(|offset, _| Some(offset) < excuses.lost_tail.keys().next());
+            seen.extend(excuses.lost_tail.clone());
+        }
+        let mut gaps = excuses.noted_gaps.clone();
+        gaps.extend(self.recorded().doubts.gap);
+        assert!(
+            gaps.iter().all(|(from, _)| *from >= excuses.prefix_end),
+            "the prefix was taken for a gap: {gaps:?}\n{story}"
+        );
+        for offset in 0..destination.log.end() {
+            let (seen, copied) = (seen.get(&offset), copied.get(&offset));
+            let is_removed = offset < source.log.start;
+            let is_excused = match copied {
+                None => {
+                    let is_said = gaps
+                        .iter()
+                        .any(|(from, end)| (*from..*end).contains(&offset));
+                    is_removed && is_said
+                        || excuses.given_up_from.is_some_and(|from| offset >= from)
+                }
+                // Only the records of a prefix have no value.
+                Some((_, _, None)) => {
+                    is_removed && (offset < destination.log.start || excuses.may_keep_prefix)
+                }
+                Some(_) => false,
+            };
+            assert!(
+                seen == copied || is_excused,
+                "offset {offset} has {copied:?}, the source {seen:?}; gaps: {gaps:?}\n{story}"
+            );
+        }
+    }
+}
