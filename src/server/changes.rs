@@ -301,12 +301,11 @@ impl MirrorService {
         let mirror = request.mirror_name;
         self.known(&mirror)?;
         let model = self.inner.states.model();
-        let failed: Vec<(MirrorPartition, PartitionValue)> = model
+        let mut failed: Vec<(MirrorPartition, PartitionValue)> = model
             .partitions_of(&mirror)
             .into_iter()
-            .filter(|(_, value)| value.state == PartitionState::Failed || !value.doubts.is_empty())
+            .filter(|(_, value)| is_recoverable(value))
             .collect();
-        let mut writes = Vec::new();
         let mut results: BTreeMap<Arc<str>, Result<(), Failure>> = BTreeMap::new();
         for topic in request.topics {
             let known = model.topic(&mirror, &topic.topic_name).is_some()
@@ -320,42 +319,79 @@ impl MirrorService {
             };
             results.insert(topic.topic_name, outcome);
         }
-        for (key, value) in failed {
-            if matches!(results.get(&key.partition.topic), Some(Ok(()))) {
-                let failed = value.state == PartitionState::Failed;
-                // The copy differed: compare both logs anew, since the destination topic is another one now, or will be.
-                let retried_as = match value.divergence {
-                    Some(_) => PartitionState::LogTruncation,
-                    None => value.previous_state.retried_as(),
-                };
-                let write = PartitionWrite {
-                    state: failed.then_some(retried_as),
-                    expected_state_epoch: Some(value.state_epoch),
-                    retry_attempt: failed.then_some(0),
-                    doubts: Some(Doubts::default()),
-                    ..PartitionWrite::default()
-                };
-                writes.push((key, write));
-            }
-        }
+        failed.retain(|(key, _)| results.contains_key(&key.partition.topic));
         if !request.dry_run {
-            let names: Vec<_> = writes
-                .iter()
-                .map(|(key, _)| Arc::clone(&key.partition.topic))
-                .collect();
-            let answers = self.inner.states.write(&mirror, writes).await;
-            for (topic, answer) in names.into_iter().zip(answers) {
-                let outcome = match answer {
-                    Ok(Ok(_)) => continue,
-                    Ok(Err(refusal)) => Err(refused(&refusal)),
-                    Err(reason) => Err(unavailable(reason)),
-                };
-                results.insert(topic, outcome);
+            for (topic, failure) in self.recover_partitions(&mirror, failed).await {
+                results.insert(topic, Err(failure));
             }
         }
         Ok(results
             .into_iter()
             .map(|(name, outcome)| topic_result(name, outcome))
             .collect())
+    }
+
+    /// Writes the recoveries, and returns the topics where this failed. The remedy itself can give a partition a new reason at this
+    /// moment, such as "the destination topic was deleted": then the recovery is written again, for the new state.
+    async fn recover_partitions(
+        &self,
+        mirror: &Arc<str>,
+        mut failed: Vec<(MirrorPartition, PartitionValue)>,
+    ) -> Vec<(Arc<str>, Failure)> {
+        let (states, mut failures) = (&self.inner.states, Vec::new());
+        for may_repeat in [true, true, false] {
+            let writes = failed
+                .iter()
+                .map(|(key, value)| (key.clone(), recovery(value)));
+            let writes = writes.collect();
+            let answers = states.write(mirror, writes).await;
+            let mut changed = Vec::new();
+            for ((key, _), answer) in failed.drain(..).zip(answers) {
+                match answer {
+                    Ok(Ok(_)) => {}
+                    Ok(Err(_)) if may_repeat => changed.push(key),
+                    Ok(Err(refusal)) => failures.push((key.partition.topic, refused(&refusal))),
+                    Err(reason) => failures.push((key.partition.topic, unavailable(reason))),
+                }
+            }
+            if changed.is_empty() {
+                break;
+            }
+            let answers = states.read(mirror, changed.clone()).await;
+            for (key, answer) in changed.into_iter().zip(answers) {
+                match answer {
+                    Ok((Some(value), _)) if is_recoverable(&value) => failed.push((key, value)),
+                    Ok(_) => {}
+                    Err(reason) => failures.push((key.partition.topic, unavailable(reason))),
+                }
+            }
+        }
+        failures
+    }
+}
+
+fn is_recoverable(value: &PartitionValue) -> bool {
+    value.state == PartitionState::Failed || !value.doubts.is_empty()
+}
+
+/// The write that retries a FAILED partition and acknowledges its doubts.
+fn recovery(value: &PartitionValue) -> PartitionWrite {
+    let failed = value.state == PartitionState::Failed;
+    // The remedy of a reason that names the command may be a new destination topic. Its beginning must not count as a gap.
+    let reason = value.error_message.as_deref().unwrap_or_default();
+    let retried_as = match value.previous_state.retried_as() {
+        // The copy differed: compare both logs anew, since the destination topic is another one now, or will be.
+        _ if value.divergence.is_some() => PartitionState::LogTruncation,
+        PartitionState::Mirroring if reason.contains("truemirror recover") => {
+            PartitionState::LogTruncation
+        }
+        state => state,
+    };
+    PartitionWrite {
+        state: failed.then_some(retried_as),
+        expected_state_epoch: Some(value.state_epoch),
+        retry_attempt: failed.then_some(0),
+        doubts: Some(Doubts::default()),
+        ..PartitionWrite::default()
     }
 }
