@@ -86,7 +86,7 @@ pub enum AlignFailure {
     /// The destination has records of another program, and the source no longer has these offsets.
     #[error(
         "the source starts at offset {source_start}, and the destination ends at {destination_end} with records of another origin, which \
-         cannot be compared; delete the destination topic if nobody needs its records, or exclude the topic"
+         cannot be compared; delete the destination topic if nobody needs its records, then run truemirror recover, or exclude the topic"
     )]
     NothingInCommon {
         /// First offset of the source.

@@ -145,7 +145,7 @@ fn abort_markers(batches: &[RawBatch], aborted: &[(ProducerId, i64)]) -> Result<
 fn unreadable(error: &RecodeError) -> String {
     let advice = match error {
         RecodeError::Read(RecordsError::TooLarge { .. }) => {
-            "raise limits.memory, which limits the size of a decompressed batch"
+            "raise limits.memory, which limits the size of a decompressed batch, and restart the process"
         }
         RecodeError::Read(_) => "is the source log damaged?",
         RecodeError::Write { .. } => "exclude the topic",

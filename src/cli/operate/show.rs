@@ -1,5 +1,6 @@
 //! Mirrors and partitions as tables. Must not send requests or merge answers.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use comfy_table::{CellAlignment, ContentArrangement, Table, presets};
@@ -307,6 +308,12 @@ pub(super) fn failed(gathered: &Gathered, rows: &[Row<'_>]) -> String {
         }
         table.trim_fmt() + "\n"
     };
+    let waiting = rows.iter().filter(|row| row.partition.retry_attempt == -1);
+    let waiting = waiting.map(|row| (&row.mirror.mirror_name, &row.topic.topic_name));
+    for (mirror, topic) in waiting.collect::<BTreeSet<_>>() {
+        let words = with_command("waits for truemirror recover", mirror, topic);
+        out.push_str(&format!("{topic}: {words}\n"));
+    }
     foot(&mut out, gathered);
     out
 }
