@@ -1,6 +1,10 @@
 //! What operators are told to do, and the words on which they move clients: that it leads to where it says. Must not hold what becomes of
 //! records.
 
+mod case;
+mod long;
+
+use std::path::Path;
 use std::time::Duration;
 
 use crate::state_cases::proxied_pair;
@@ -15,6 +19,39 @@ use crate::support::status::{partition, wait_failed, wait_mirrored};
 use crate::support::steps::{arrives, end, end_of, produce, start, wait_in};
 
 const SOON: Duration = Duration::from_secs(60);
+
+/// Reasons that tests of other subjects follow: the words, the file, and the beginning of the test's name.
+#[rustfmt::skip]
+const FOLLOWED_ELSEWHERE: [(&str, &str, &str); 9] = [
+    ("changed by another writer", "states", "a_failure_and_its_reason_survive"),
+    ("the destination topic was deleted", "states", "a_failure_and_its_reason_survive"),
+    ("is not equal to the source at offset", "verifying", "a_copied_record_that_is_another"),
+    ("being deleted and created anew", "recreate", "a_foreign_record_goes_with_its_topic"),
+    ("are to be removed", "takeover", "a_transaction_goes_as_a_whole"),
+    ("removes records that only the destination topic has", "takeover", "the_way_back_after"),
+    ("the source refuses Fetch", "secure", "x07_"),
+    ("DescribeConfigs", "secure", "x07_"),
+    ("the destination refuses the batch", "data", "d27_"),
+];
+
+#[test]
+fn every_reason_of_the_manual_has_a_test() {
+    let root = Path::new(env!("CARGO_MANIFEST_DIR"));
+    let read = |name: &str| std::fs::read_to_string(root.join(name)).unwrap();
+    let manual = read("docs/failures.md");
+    let tests = read("tests/mirror/remedies/long.rs");
+    let (_, tables) = manual.split_once("\n## Reasons").unwrap();
+    let cells = tables.lines().filter_map(|line| line.split('|').nth(1));
+    for reason in cells.flat_map(|cell| cell.split('`').skip(1).step_by(2)) {
+        let is_followed = match FOLLOWED_ELSEWHERE.iter().find(|row| row.0 == reason) {
+            Some((_, file, test)) => {
+                read(&format!("tests/mirror/{file}.rs")).contains(&format!("fn {test}"))
+            }
+            None => tests.contains(&format!("\"{reason}")),
+        };
+        assert!(is_followed, "no test follows the remedy of {reason:?}");
+    }
+}
 
 #[tokio::test]
 async fn a_topic_that_is_deleted_and_recovered_at_once_is_mirrored_again() {
