@@ -10,20 +10,18 @@
 
 #[path = "page/board.rs"]
 mod board;
+#[path = "page/browser.rs"]
+mod browser;
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
-use std::os::unix::fs::MetadataExt;
-use std::process::Stdio;
 use std::sync::Arc;
-use std::time::Duration;
 
-use regex::Regex;
+use browser::{document, text};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
-use tokio::process::Command;
 use tokio::task::JoinSet;
-use tokio::time::{Instant, timeout};
+use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use truemirror::config::SecretSource;
 use truemirror::domain::state::PartitionState;
@@ -31,11 +29,18 @@ use truemirror::domain::status::{
     ClusterStatus, GroupStatus, HeldTopic, JobName, JobStatus, MemberStatus, MirrorStatus,
     PartitionStatus, RecordedMirror, RecordedPartition, Status,
 };
-use truemirror::http::{Access, BearerToken, Readiness, Sources, serve};
+use truemirror::http::{Access, BearerToken, PeerAnswer, Readiness, Sources, serve};
 use truemirror::metrics::Metrics;
+use truemirror::wire::mirror_rpc::{
+    DescribedMirror, DescribedMirrorPartition, DescribedMirrorTopic,
+};
 
 /// An endpoint that shows `status` until the set is dropped.
-async fn served(status: Status, access: Access) -> (JoinSet<()>, SocketAddr) {
+async fn served(
+    status: Status,
+    peers: Vec<PeerAnswer>,
+    access: Access,
+) -> (JoinSet<()>, SocketAddr) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let addr = listener.local_addr().unwrap();
     let sources = Sources {
@@ -43,48 +48,16 @@ async fn served(status: Status, access: Access) -> (JoinSet<()>, SocketAddr) {
         refresh: Arc::new(|| ()),
         readiness: Arc::new(Readiness::default),
         status: Arc::new(move || status.clone()),
+        peers: Arc::new(move || Box::pin(std::future::ready(peers.clone()))),
     };
     let mut server = JoinSet::new();
     server.spawn(serve(listener, sources, access, CancellationToken::new()));
     (server, addr)
 }
 
-/// The document that Chromium makes of the page at `hash`, after some seconds of the page's own time.
 async fn opened(status: Status, access: Access, hash: &str) -> String {
-    let (_server, addr) = served(status, access).await;
-    let url = format!("http://{addr}/{hash}");
-    let profile = tempfile::tempdir().unwrap();
-    let mut chromium = Command::new("chromium");
-    chromium.args([
-        "--headless",
-        "--disable-gpu",
-        "--disable-quic",
-        "--disable-background-networking",
-        "--disable-component-update",
-        "--disable-sync",
-        "--no-first-run",
-        "--virtual-time-budget=5000",
-        "--dump-dom",
-    ]);
-    // Chromium does not start as root with its sandbox.
-    if std::fs::metadata("/proc/self").unwrap().uid() == 0 {
-        chromium.arg("--no-sandbox");
-    }
-    let profile = format!("--user-data-dir={}", profile.path().display());
-    chromium.arg(profile).arg(&url).kill_on_drop(true);
-    let output = chromium.stderr(Stdio::null()).output();
-    let output = timeout(Duration::from_secs(60), output).await;
-    let output = output
-        .unwrap()
-        .expect("chromium is not on the PATH; tests/run installs it");
-    String::from_utf8(output.stdout).unwrap()
-}
-
-/// The text of the element with this id, as it is written in the document.
-fn text(document: &str, id: &str) -> String {
-    let element = format!(r#"(?s)<(\w+) id="{id}"[^>]*>(.*?)</"#);
-    let found = Regex::new(&element).unwrap().captures(document);
-    found.unwrap_or_else(|| panic!("{id} in {document}"))[2].to_owned()
+    let (_server, addr) = served(status, Vec::new(), access).await;
+    document(&format!("http://{addr}/{hash}")).await
 }
 
 fn cluster(reachable: bool) -> ClusterStatus {
@@ -240,10 +213,71 @@ async fn an_unknown_lag_is_unknown_and_no_zero() {
     let page = opened(status, Access::default(), "#partition=eu-to-us/orders-0/2").await;
     assert_eq!(
         text(&page, "headline"),
-        "4 of 4 partitions mirror. If the source died now, an unknown number of records would be missing."
+        "3 of 4 partitions mirror: no process answers for the rest. If the source died now, an unknown number of records would be missing."
     );
-    assert!(page.contains("Other processes have 1 partition."), "{page}");
     assert!(page.contains("<dt>Lag</dt><dd>unknown</dd>"), "{page}");
+}
+
+#[tokio::test]
+async fn the_loss_with_a_silent_source_is_a_time() {
+    let mut status = healthy(1);
+    status.mirrors[0].source = cluster(false);
+    status.mirrors[0].partitions[0].lag_seconds = Some(300.0);
+    let page = opened(status, Access::default(), "").await;
+    let loss = "If you failed over now, records written in the last 5m would be missing.";
+    assert!(text(&page, "headline").ends_with(loss), "{page}");
+}
+
+#[tokio::test]
+async fn the_first_line_has_the_figures_of_other_processes() {
+    let answer = |sidecar: &str, source_reachable| {
+        let partition = DescribedMirrorPartition {
+            state_value: "MIRRORING".into(),
+            lag: 600,
+            sidecar: Some(sidecar.into()),
+            ..Default::default()
+        };
+        let topic = DescribedMirrorTopic {
+            topic_name: sidecar.into(),
+            partitions: vec![partition],
+            ..Default::default()
+        };
+        let mirror = DescribedMirror {
+            mirror_name: "eu-to-us".into(),
+            topics: vec![topic],
+            source_reachable,
+            ..Default::default()
+        };
+        PeerAnswer {
+            sidecar: sidecar.into(),
+            mirrors: Ok(vec![mirror]),
+        }
+    };
+    let dead = PeerAnswer {
+        sidecar: "us-4".into(),
+        mirrors: Err("connection refused".to_owned()),
+    };
+    let peers = vec![answer("us-2", true), answer("us-3", false), dead];
+    let mut status = healthy(2);
+    let members = &mut status.group.members;
+    for peer in &peers {
+        members.push(MemberStatus {
+            sidecar: peer.sidecar.to_string(),
+            ..members[0].clone()
+        });
+    }
+    let (_server, addr) = served(status, peers, Access::default()).await;
+    let page = document(&format!("http://{addr}/")).await;
+    assert_eq!(
+        text(&page, "headline"),
+        "3 of 4 partitions mirror: the source does not answer. If you failed over now, at least 1,200 records would be missing."
+    );
+    for words in [
+        "the source does not answer process us-3.",
+        "Process us-4 does not answer: connection refused.",
+    ] {
+        assert!(page.contains(words), "{words} in {page}");
+    }
 }
 
 #[tokio::test]
@@ -254,7 +288,7 @@ async fn five_thousand_partitions_are_few_elements() {
     assert!(elements < 2_000, "{elements}");
 
     // The page asks for this every few seconds.
-    let (_server, addr) = served(healthy(5_000), Access::default()).await;
+    let (_server, addr) = served(healthy(5_000), Vec::new(), Access::default()).await;
     let begun = Instant::now();
     let mut stream = TcpStream::connect(addr).await.unwrap();
     let request = b"GET /api/v1/status HTTP/1.1\r\nHost: x\r\nAccept-Encoding: gzip\r\nConnection: close\r\n\r\n";

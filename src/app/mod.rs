@@ -227,6 +227,7 @@ pub async fn run(config: Config, path: &Path) -> Result<(), AppError> {
         Ok(())
     });
     let sources = http::Sources {
+        peers: view.peers(house.to_peers.clone()),
         refresh: view.refresh(&metrics),
         metrics,
         readiness: view.readiness(),

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::future::join_all;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
@@ -11,6 +12,7 @@ use crate::config::Config;
 use crate::coordinator::{Handle, MirrorWork, ReadModel};
 use crate::domain::address::Address;
 use crate::domain::desired::TopicSet;
+use crate::domain::error_chain::chain;
 use crate::domain::status::{
     GroupStatus, HeldTopic, MemberStatus, MirrorStatus, PartitionStatus, RecordedMirror,
     RecordedPartition, Status,
@@ -19,12 +21,18 @@ use crate::domain::types::BrokerId;
 use crate::http;
 use crate::kafka::cluster::Cluster;
 use crate::kafka::contact::{Contact, ContactView};
+use crate::kafka::dial::Secured;
 use crate::kafka::group::{GroupHandle, Identity, Membership, boot_time};
+use crate::kafka::peer::Peers;
 use crate::metrics::Metrics;
 use crate::mirror::report::cluster_status;
 use crate::server::ConfiguredMirror;
 use crate::sync::forecast::Forecaster;
 use crate::sync::jobs::Jobs;
+use crate::wire::mirror_rpc::DescribeClusterMirrorsRequest;
+
+/// Time limit for the connection to another process, and for its answer. The status page waits meanwhile.
+const PEER_PATIENCE: Duration = Duration::from_secs(3);
 
 /// The data of one mirror.
 #[derive(Clone)]
@@ -141,6 +149,21 @@ impl View {
             .unwrap_or_default()
     }
 
+    /// Asks all other processes at each request.
+    pub(super) fn peers(&self, secured: Secured) -> http::PeersSource {
+        // Not the connections of the coordinator: a missed deadline closes a connection, with the state changes on it.
+        let (view, peers) = (self.clone(), Arc::new(Peers::new(secured)));
+        Arc::new(move || {
+            let now = Arc::clone(&view.group.membership().borrow());
+            let others = now
+                .members
+                .iter()
+                .filter(|one| one.sidecar_id != view.this.sidecar_id);
+            let asked = others.map(|one| describe(Arc::clone(&peers), one.clone()));
+            Box::pin(join_all(asked))
+        })
+    }
+
     /// Builds the status at each request.
     pub(super) fn status(
         &self,
@@ -187,6 +210,22 @@ impl View {
                     .collect(),
             }
         })
+    }
+}
+
+async fn describe(peers: Arc<Peers>, member: Identity) -> http::PeerAnswer {
+    let request = DescribeClusterMirrorsRequest::default();
+    let mirrors = match peers
+        .call(&member.advertised, &request, PEER_PATIENCE)
+        .await
+    {
+        Ok(answer) if answer.error_code.is_none() => Ok(answer.mirrors),
+        Ok(answer) => Err(answer.error_code.to_string()),
+        Err(error) => Err(chain(&error).to_string()),
+    };
+    http::PeerAnswer {
+        sidecar: member.sidecar_id,
+        mirrors,
     }
 }
 

@@ -1,7 +1,7 @@
 //! Lag and throughput of the last hours, for the charts of the page. Must not keep more than a fixed number of samples.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use serde::Serialize;
@@ -9,6 +9,7 @@ use tokio::time::{Instant, MissedTickBehavior, interval};
 use tracing::warn;
 
 use super::StatusSource;
+use super::roll::{MissingJson, Roll};
 use crate::domain::state::PartitionState;
 use crate::domain::status::{MirrorStatus, Status};
 
@@ -16,10 +17,11 @@ const EVERY: Duration = Duration::from_secs(15);
 /// Six hours. A mirror takes about 100 KiB.
 const KEPT: usize = 1440;
 
-/// The samples of each mirror, by its name.
+/// The samples of each mirror, by its name, and the processes that earlier samples had.
 #[derive(Debug, Default)]
 pub(super) struct History {
     mirrors: Mutex<BTreeMap<String, Line>>,
+    roll: Mutex<Roll>,
 }
 
 #[derive(Debug, Default)]
@@ -121,8 +123,14 @@ impl History {
         }
     }
 
+    fn roll(&self) -> MutexGuard<'_, Roll> {
+        self.roll.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
     /// Mirrors that are not in `status` are forgotten.
     fn add(&self, status: &Status, now: Instant) {
+        let members = status.group.members.iter().map(|one| one.sidecar.clone());
+        self.roll().call(members.collect(), now);
         let mut lines = self.mirrors.lock().unwrap_or_else(PoisonError::into_inner);
         lines.retain(|name, _| status.mirrors.iter().any(|mirror| mirror.name == *name));
         for mirror in &status.mirrors {
@@ -154,6 +162,7 @@ impl History {
         serde_json::to_vec(&HistoryJson {
             interval_seconds: EVERY.as_secs(),
             mirrors: mirrors.collect(),
+            missing_processes: self.roll().missing(now),
         })
     }
 }
@@ -167,6 +176,7 @@ fn short(number: f64) -> f64 {
 struct HistoryJson<'h> {
     interval_seconds: u64,
     mirrors: Vec<MirrorJson<'h>>,
+    missing_processes: Vec<MissingJson>,
 }
 
 /// Each list has one entry for each sample.

@@ -3,6 +3,8 @@
 mod access;
 mod history;
 mod page;
+mod peers;
+mod roll;
 mod status_json;
 
 use std::convert::Infallible;
@@ -14,6 +16,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use flate2::Compression;
 use flate2::write::GzEncoder;
+use futures::future::BoxFuture;
 use http_body_util::Full;
 use hyper::body::Incoming;
 use hyper::header::{
@@ -35,12 +38,16 @@ use tracing::{debug, info, warn};
 
 pub use self::access::{Access, BearerToken};
 use self::history::History;
+pub use self::peers::PeerAnswer;
 use crate::domain::status::Status;
 use crate::metrics::Metrics;
 use crate::security::{Places, TlsServer};
 
 /// Answers with the current state of the process. Called off the async threads; should take milliseconds at most.
 pub type StatusSource = Arc<dyn Fn() -> Status + Send + Sync>;
+
+/// Asks the other processes for their figures. Must end within seconds.
+pub type PeersSource = Arc<dyn Fn() -> BoxFuture<'static, Vec<PeerAnswer>> + Send + Sync>;
 
 /// Answers whether the process can do its work. Must be quick.
 pub type ReadinessSource = Arc<dyn Fn() -> Readiness + Send + Sync>;
@@ -66,6 +73,8 @@ pub struct Sources {
     pub readiness: ReadinessSource,
     /// For `/api/v1/status`.
     pub status: StatusSource,
+    /// For `/api/v1/peers`.
+    pub peers: PeersSource,
 }
 
 impl fmt::Debug for Sources {
@@ -175,6 +184,7 @@ truemirror: paths of this endpoint
 /livez          200 while the process lives
 /readyz         200 when it can work, else 503 with what is missing
 /api/v1/status  mirrors and partitions, as JSON
+/api/v1/peers   partitions of the other processes, as JSON
 /api/v1/history lag and throughput of the last six hours, as JSON
 ";
 
@@ -266,7 +276,12 @@ impl Endpoint {
         }
         let known = matches!(
             path,
-            "/" | "/metrics" | "/livez" | "/readyz" | "/api/v1/status" | "/api/v1/history"
+            "/" | "/metrics"
+                | "/livez"
+                | "/readyz"
+                | "/api/v1/status"
+                | "/api/v1/peers"
+                | "/api/v1/history"
         );
         if known && !matches!(*method, Method::GET | Method::HEAD) {
             let words = "only GET: nothing can be changed here\n";
@@ -292,6 +307,10 @@ impl Endpoint {
                 let sources = self.sources.clone();
                 self.json(headers, move || status_json::encode(&(sources.status)()))
                     .await
+            }
+            "/api/v1/peers" => {
+                let answers = (self.sources.peers)().await;
+                self.json(headers, move || peers::encode(&answers)).await
             }
             "/api/v1/history" => {
                 let history = Arc::clone(&self.history);
@@ -458,6 +477,7 @@ mod tests {
             refresh: Arc::new(move || refreshed.memory_held_bytes.set(77)),
             readiness: Arc::new(move || readiness.clone()),
             status: Arc::new(status),
+            peers: Arc::new(|| Box::pin(async { Vec::new() })),
         };
         let mut task = JoinSet::new();
         task.spawn(serve(listener, sources, access, stop.clone()));

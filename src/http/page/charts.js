@@ -44,7 +44,7 @@ function sampleAt(history, age) {
 }
 
 /** One chart of `history` over the last `hours`. `cursor` is an age in seconds, or null; `lag` is the lag of this moment in words. */
-function chart(history, kind, { hours, cursor, now, width, lag }) {
+function chart(history, kind, { hours, cursor, now, width, lag, whose }) {
   const figure = FIGURES[kind];
   const { height, left, right, top, bottom } = CHART;
   const span = hours * 3600;
@@ -92,7 +92,7 @@ function chart(history, kind, { hours, cursor, now, width, lag }) {
   return element(
     "figure",
     { class: "chart", "data-chart": history.name },
-    element("figcaption", {}, element("span", {}, figure.title), element("output", {}, element("b", {}, words), ` ${when}`)),
+    element("figcaption", {}, element("span", {}, figure.title + whose), element("output", {}, element("b", {}, words), ` ${when}`)),
     svg(
       "svg",
       { viewBox: `0 0 ${width} ${height}`, width, height, role: "img", tabindex: "0", "aria-label": label },
@@ -103,6 +103,10 @@ function chart(history, kind, { hours, cursor, now, width, lag }) {
       cursor === null || at < 0 ? null : svg("path", { class: "cursor", d: `M${x(history.age_seconds[at])},${top}V${floor}` }),
       svg("text", { x: left, y: top + 12, class: "limit" }, count(limit)),
       marks,
+      // Without a word, a grey area looks like a high figure.
+      history.age_seconds[0] < span / 3
+        ? svg("text", { x: width / 3, y: height / 2, "text-anchor": "middle" }, `no figures before ${clock(now - history.age_seconds[0] * 1000)}`)
+        : null,
     ),
   );
 }

@@ -45,14 +45,15 @@ function render() {
   const all = partitions;
   const wanted = all.filter((one) => isWanted(one.mirror, one.topic));
   shown = choices.state ? wanted.filter((one) => one.state === choices.state) : wanted;
-  const isWell = all.length > 0 && all.every((one) => one.mirrors || one.state === "STOPPED" || one.state === "PAUSED");
-  const isBad = all.some((one) => one.state === "FAILED") || !answers(status.destination) || status.mirrors.some((mirror) => !answers(mirror.source));
+  const obstacles = obstaclesOf(status, all, now);
+  const isWell = !obstacles.length && all.length > 0 && all.every((one) => one.mirrors || one.state === "STOPPED" || one.state === "PAUSED");
+  const isBad = all.some((one) => one.state === "FAILED") || obstacles.some((one) => one.isBad);
   document.body.dataset.health = isBad ? "bad" : isWell ? "good" : "warn";
   document.title = `${isBad ? "! " : ""}${mirrorsInWords(all)} truemirror ${status.sidecar}`;
   show(at("process"), `${status.sidecar}, version ${status.version}`);
   show(at("headline"), headline(all));
   show(at("notes"), notes(all));
-  show(at("to-do"), toDo(status, all, remedies, now));
+  show(at("to-do"), toDo(status, all, obstacles, remedies));
 
   renderMirrors();
   for (const button of document.querySelectorAll("[data-hours]")) {
@@ -77,7 +78,7 @@ function renderMirrors() {
   const look = { hours: choices.hours, now, width: width > 700 ? Math.floor((width - 32) / 2) : width };
   const section = (mirror) => {
     const age = cursor?.mirror === mirror.name ? cursor.age : null;
-    return mirrorSection(mirror, partitions, histories.get(mirror.name), { ...look, cursor: age }, now);
+    return mirrorSection(mirror, status, partitions, histories.get(mirror.name), { ...look, cursor: age }, now);
   };
   show(at("mirrors"), status.mirrors.map(section));
 }
@@ -97,7 +98,7 @@ async function ask(path) {
   return response.json();
 }
 
-let [historyAt, timer] = [-Infinity, null];
+let [historyAt, missing, timer] = [-Infinity, [], null];
 
 async function poll() {
   clearTimeout(timer);
@@ -108,8 +109,10 @@ async function poll() {
       if (begun - historyAt > 15000) {
         const found = await ask("api/v1/history");
         histories = new Map(found.mirrors.map((one) => [one.name, one]));
-        historyAt = begun;
+        [historyAt, missing] = [begun, found.missing_processes];
       }
+      answer.missing = missing;
+      answer.peers = answer.group.members.length > 1 ? await ask("api/v1/peers") : [];
       [status, partitions, heardAt, trouble] = [answer, partitionsOf(answer), Date.now(), ""];
     }
   } catch (error) {
@@ -117,7 +120,7 @@ async function poll() {
   }
   render();
   // A slow line or a large cluster is asked less often. Nobody looks at a hidden page.
-  const pause = Math.min(30000, Math.max(2000, 10 * (performance.now() - begun)));
+  const pause = Math.min(20000, Math.max(2000, 10 * (performance.now() - begun)));
   clearTimeout(timer);
   if (!document.hidden && at("login").hidden) timer = setTimeout(poll, pause);
 }

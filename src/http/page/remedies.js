@@ -71,14 +71,39 @@ function obstaclesOf(status, partitions, now) {
         true,
       );
     }
+    for (const { sidecar, source_reachable } of sharesOf(mirror, status.peers)) {
+      if (source_reachable || !answers(mirror.source)) continue;
+      add(`Mirror ${mirror.name}: the source does not answer process ${sidecar}.`, "run `truemirror check` on the host of that process", true);
+    }
     for (const { topic, reason } of mirror.topic_errors) {
       // Its partitions say the same.
       if (mirror.partitions.some((one) => one.topic === topic && one.state === "FAILED")) continue;
       add(`Mirror ${mirror.name}: truemirror does not mirror topic ${topic}: ${reason}`, null, true);
     }
-    for (const { name: job, last_error } of mirror.jobs) {
+    for (const { name: job, last_error } of jobsOf(mirror, status.peers)) {
       if (last_error) add(`Mirror ${mirror.name}, ${job}: ${last_error}`, "follow the reason. Records are still copied");
     }
+  }
+  for (const peer of status.peers.filter((one) => one.error)) {
+    add(
+      `Process ${peer.sidecar} does not answer: ${peer.error}.`,
+      "if the process is down, start it. The other processes take over its partitions after `group.session_timeout`. " +
+        "If it runs, check the network to its listener, and `[peers.security]` in the configuration",
+    );
+  }
+  const ownerless = partitions.filter((one) => one.state === "MIRRORING" && !one.owner);
+  if (ownerless.length && !status.peers.some((one) => one.error)) {
+    add(
+      `No process has ${plural(ownerless.length, "partition")}, such as ${ownerless[0].topic}-${ownerless[0].partition}.`,
+      "wait some seconds if a process has just come or gone. Otherwise make sure that `mirror.topics` includes the topic",
+    );
+  }
+  for (const { sidecar, age_seconds } of status.missing) {
+    if (group.members.some((member) => member.sidecar === sidecar)) continue;
+    add(
+      `Process ${sidecar} is missing: it left ${ago(age_seconds)}. The other processes do its work.`,
+      "start it again. If you removed it on purpose, do nothing: this entry goes after six hours",
+    );
   }
   const isLate = (one) => one.mirrors && one.lag_seconds > LAG_SECONDS;
   const late = partitions.filter(isLate);

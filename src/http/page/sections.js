@@ -8,11 +8,11 @@ function headline(partitions) {
 /** Figures that the first line leaves out. */
 function notes(partitions) {
   const { undecided } = lagOf(partitions);
-  const elsewhere = partitions.filter((one) => !one.own).length;
+  const failed = partitions.find((one) => one.state === "FAILED");
   return [
     undecided ? element("p", {}, `${plural(undecided, "more record")} wait for open transactions of the source.`) : null,
-    elsewhere
-      ? element("p", {}, marked(`Other processes have ${plural(elsewhere, "partition")}. Their lag is unknown here; \`truemirror describe\` asks all processes.`))
+    failed
+      ? element("p", {}, marked(`FAILED partitions can lack more records. \`truemirror stop --dry-run --mirror ${quoted(failed.mirror)} --all\` counts them.`))
       : null,
   ];
 }
@@ -23,9 +23,8 @@ const LISTED = 20;
 const more = (all) => (all.length > LISTED ? element("li", {}, `${count(all.length - LISTED)} more`) : null);
 
 /** The work of the operator: failures with their remedies first. */
-function toDo(status, partitions, remedies, now) {
+function toDo(status, partitions, obstacles, remedies) {
   const failures = failuresOf(partitions);
-  const obstacles = obstaclesOf(status, partitions, now);
   const order = [...obstacles.filter((one) => one.isBad), null, ...obstacles.filter((one) => !one.isBad)];
   const entries = order.flatMap((one) => (one ? [obstacle(one)] : [...failures.slice(0, LISTED).map((one) => failure(one, status, remedies)), more(failures)]));
   const isNothing = !failures.length && !obstacles.length;
@@ -33,7 +32,7 @@ function toDo(status, partitions, remedies, now) {
 }
 
 function obstacle({ words, remedy, isBad }) {
-  return element("li", { class: isBad ? "bad" : "warn" }, element("p", { class: "reason" }, words), remedy && element("p", {}, "Remedy: ", marked(remedy), "."));
+  return element("li", { class: isBad ? "bad" : "warn" }, element("p", { class: "reason" }, words), remedy && element("p", {}, element("b", {}, "Remedy: "), marked(remedy), "."));
 }
 
 function failure({ key, first, indexes }, status, remedies) {
@@ -43,7 +42,7 @@ function failure({ key, first, indexes }, status, remedies) {
     ? element(
         "details",
         {},
-        element("summary", {}, `Mirror ${first.topic} again`),
+        element("summary", {}, `Commands that mirror ${first.topic} again`),
         element("p", {}, "This deletes the copy and copies the topic from the beginning:"),
         element("pre", {}, mirrorAgain(first, status).join("\n")),
       )
@@ -57,24 +56,26 @@ function failure({ key, first, indexes }, status, remedies) {
       element("b", {}, `${first.topic}: ${plural(indexes.length, "partition")} FAILED`),
       ` (${numbers}), mirror ${first.mirror}`,
     ),
-    element("p", { class: "reason" }, withCommand(first.reason ?? "no reason is known", first)),
     cause ? element("p", {}, "Cause: ", marked(cause), ".") : null,
-    element("p", {}, "Remedy: ", marked(remedy), "."),
-    first.own
-      ? element("p", {}, "Retry: ", first.permanent ? ["not tried again until ", element("code", {}, recover(first))] : retryInWords(first), ".")
-      : null,
+    element("p", {}, element("b", {}, "Remedy: "), marked(remedy), "."),
     again,
+    element("p", { class: "reason quiet" }, "Reason: ", withCommand(first.reason ?? "no reason is known", first)),
+    first.owner
+      ? element("p", { class: "quiet" }, "Retry: ", first.permanent ? ["not tried again until ", element("code", {}, recover(first))] : retryInWords(first), ".")
+      : null,
   );
 }
 
 /** A mirror: its clusters, charts, tasks, and how far its copy is compared. */
-function mirrorSection(mirror, partitions, history, choices, now) {
+function mirrorSection(mirror, status, partitions, history, choices, now) {
   const own = partitions.filter((one) => one.mirror === mirror.name);
-  const look = { ...choices, lag: lagWithTime(lagOf(own)) };
+  // The samples are those of this process.
+  const here = own.filter((one) => one.owner === status.sidecar);
+  const look = { ...choices, lag: lagWithTime(lagOf(here)), whose: status.peers.length ? ` of process ${status.sidecar}` : "" };
   const compared = own.filter((one) => isKnown(one.verified_offset));
   const oldest = compared.reduce((most, one) => Math.max(most, one.last_verified_seconds), 0);
   const servers = (cluster) => cluster.bootstrap_servers.join(", ");
-  const tasks = mirror.jobs.map(({ name, last_success_ms: at, last_error }) => {
+  const tasks = jobsOf(mirror, status.peers).map(({ name, last_success_ms: at, last_error }) => {
     const [subject, done] = JOBS[name] ?? [name, "done"];
     const when = isKnown(at) ? `${done} ${ago((now - at) / 1000)}` : "no round yet";
     return element("li", { class: last_error ? "bad" : null }, `${subject}: ${last_error ? "failed, " : ""}${when}`);
@@ -120,12 +121,10 @@ function legend(partitions, chosen) {
 /** All that is known of one partition. */
 function details(one, status, remedies, now) {
   const open = one.open_transaction;
-  const others = status.group.members.filter((member) => member.sidecar !== status.sidecar);
-  const owner = one.own ? `${status.sidecar} (this process)` : others.length === 1 ? others[0].sidecar : "another process";
-  const elsewhere = one.own ? "unknown" : "unknown here, its process knows it";
-  const figure = (number) => (isKnown(number) ? String(number) : one.state === "STOPPED" ? "-" : elsewhere);
+  const owner = one.owner === status.sidecar ? `${one.owner} (this process)` : (one.owner ?? "unknown");
+  const figure = (number) => (isKnown(number) ? String(number) : one.state === "STOPPED" ? "-" : "unknown");
   const rows = [
-    ["State", `${one.state}: ${one.state === "MIRRORING" && !one.mirrors ? "truemirror waits for a cluster that does not answer" : STATES[one.state]}`],
+    ["State", `${one.state}: ${one.state === "MIRRORING" && !one.mirrors ? silenceInWords(one, "it") : STATES[one.state]}`],
     ["Reason", reasonInWords(one)],
     ["Remedy", one.state === "FAILED" ? marked(remedyOf(one.reason ?? "", remedies).remedy) : ""],
     ["Owner", owner],
@@ -181,7 +180,9 @@ function table(partitions, limit) {
 /** Transactions of the source that hold partitions back. */
 function transactions(partitions, now) {
   const open = partitions.filter((one) => one.open_transaction);
-  if (!open.length) return element("p", { class: "quiet" }, "None holds a partition back.");
+  const { undecided } = lagOf(partitions);
+  const none = undecided ? `${plural(undecided, "record")} wait. The reasons of the partitions name old transactions.` : "None holds a partition back.";
+  if (!open.length) return element("p", { class: "quiet" }, none);
   const entry = (one) =>
     element(
       "li",
@@ -210,13 +211,8 @@ function heldTopics(status, isWanted) {
 
 /** The processes that share the work, and who has how much. */
 function processes(status, partitions) {
-  const own = partitions.filter((one) => one.own).length;
-  const others = status.group.members.filter((member) => member.sidecar !== status.sidecar).length;
-  const rest = partitions.length - own;
-  const has = (member) => {
-    if (member.sidecar === status.sidecar) return count(own);
-    return others === 1 ? count(rest) : `some of ${count(rest)}`;
-  };
+  const has = ({ sidecar }) =>
+    status.peers.some((peer) => peer.sidecar === sidecar && peer.error) ? "unknown" : count(partitions.filter((one) => one.owner === sidecar).length);
   const members = status.group.members;
   if (!members.length) return element("p", { class: "quiet" }, `${status.sidecar} (this process) is not in its consumer group yet.`);
   const names = ["Process", "Broker", "Address", "Version", "Partitions"];

@@ -45,35 +45,44 @@ const SILENT_SECONDS = 60;
 
 const answers = (cluster) => cluster.reachable && !(cluster.last_contact_seconds >= SILENT_SECONDS);
 
-/** All partitions of a status, each with its mirror. Other processes know the offsets of theirs. */
+/** The answers of the other processes for a mirror, each with the name of its process. */
+const sharesOf = (mirror, peers) =>
+  peers.flatMap(({ sidecar, mirrors }) => mirrors.filter(({ name }) => name === mirror.name).map((share) => ({ ...share, sidecar })));
+
+/** Only the process that coordinates a mirror has its jobs. */
+const jobsOf = (mirror, peers) => [mirror, ...sharesOf(mirror, peers)].find(({ jobs }) => jobs.length)?.jobs ?? [];
+
+/** All partitions, in order. The state topic alone does not prove that a partition mirrors: its owner must say so. */
 function partitionsOf(status) {
   const reached = answers(status.destination);
-  const all = [];
-  for (const mirror of status.mirrors) {
-    const flows = reached && answers(mirror.source);
-    const add = (own) => (one) =>
-      all.push({
-        ...one,
-        own,
-        mirror: mirror.name,
-        id: `${mirror.name}/${one.topic}/${one.partition}`,
-        mirrors: one.state === "MIRRORING" && flows,
-        sourceAnswers: answers(mirror.source),
-        destinationAnswers: reached,
-      });
-    mirror.partitions.forEach(add(true));
-    mirror.other_partitions.forEach(add(false));
-  }
-  return all;
+  return status.mirrors.flatMap((mirror) => {
+    const all = new Map();
+    const add = (owner, sourceAnswers) => (one) => {
+      const id = `${mirror.name}/${one.topic}/${one.partition}`;
+      const mirrors = one.state === "MIRRORING" && owner !== null && reached && sourceAnswers;
+      all.set(id, { ...one, id, owner, mirror: mirror.name, mirrors, sourceAnswers, destinationAnswers: reached });
+    };
+    mirror.other_partitions.forEach(add(null, answers(mirror.source)));
+    for (const share of sharesOf(mirror, status.peers)) share.partitions.forEach(add(share.sidecar, share.source_reachable));
+    mirror.partitions.forEach(add(status.sidecar, answers(mirror.source)));
+    return [...all.values()].sort((a, b) => (a.topic === b.topic ? a.partition - b.partition : a.topic < b.topic ? -1 : 1));
+  });
 }
 
-/** The lag of all partitions that are not STOPPED, by the rules of `truemirror describe`. */
+/** Why a partition is MIRRORING and does not count as mirroring. */
+function silenceInWords(one, subject) {
+  if (!one.destinationAnswers) return "the destination does not answer";
+  return one.sourceAnswers ? `no process answers for ${subject}` : "the source does not answer";
+}
+
+/** The lag of all partitions that are not STOPPED. */
 function lagOf(partitions) {
   const mirrored = partitions.filter((one) => one.state !== "STOPPED");
   let [records, seconds, undecided, isMinimum] = [0, null, 0, false];
   for (const one of mirrored) {
     if (isKnown(one.lag_records)) records += one.lag_records;
-    if (!isKnown(one.lag_records) || !one.sourceAnswers) isMinimum = true;
+    // A FAILED partition fetches nothing, so its lag is an old figure.
+    if (!isKnown(one.lag_records) || !one.sourceAnswers || one.state === "FAILED") isMinimum = true;
     if (isKnown(one.lag_seconds)) seconds = Math.max(seconds ?? 0, one.lag_seconds);
     undecided += one.undecided_records ?? 0;
   }
@@ -100,7 +109,7 @@ function mirrorsInWords(partitions) {
   const others = partitions.filter((one) => one.state !== "STOPPED" && one.state !== "MIRRORING");
   const rest = others.length ? `; ${statesInWords(others)}` : "";
   const silent = partitions.find((one) => one.state === "MIRRORING" && !one.mirrors);
-  const why = silent ? `: the ${silent.destinationAnswers ? "source" : "destination"} does not answer` : "";
+  const why = silent ? `: ${silenceInWords(silent, "the rest")}` : "";
   return `${count(mirroring)} of ${plural(total, "partition")} mirror${why}${rest}.`;
 }
 
@@ -110,6 +119,9 @@ function lossInWords(partitions) {
   if (!lag.partitions) return "";
   const isGone = partitions.some((one) => one.state !== "STOPPED" && !one.sourceAnswers);
   const when = isGone ? "If you failed over now" : "If the source died now";
+  // Nobody can count the records of a silent source, but the age of the copy is known.
+  const isAgeKnown = partitions.every((one) => one.state === "STOPPED" || (one.state === "MIRRORING" && isKnown(one.lag_seconds)));
+  if (isGone && isAgeKnown && !lag.records) return `${when}, records written in the last ${duration(lag.seconds)} would be missing.`;
   if (lag.isMinimum && !lag.records) return `${when}, an unknown number of records would be missing.`;
   if (!lag.records) return `${when}, no record would be missing.`;
   return `${when}, ${lagWithTime(lag)} would be missing.`;
@@ -149,7 +161,7 @@ const recover = (one) => `truemirror recover --mirror ${quoted(one.mirror)} --to
 
 /** When truemirror tries a FAILED partition again. */
 function retryInWords(one) {
-  if (one.state !== "FAILED" || !one.own) return "";
+  if (one.state !== "FAILED" || !one.owner) return "";
   if (one.permanent) return `not tried again until ${recover(one)}`;
   if (isKnown(one.next_retry_seconds)) return `attempt ${one.retry_attempt + 1} in ${Math.round(one.next_retry_seconds)} s`;
   return `tried again ${one.retry_attempt} times`;

@@ -1,0 +1,113 @@
+//! The JSON of `/api/v1/peers`: the figures of the other processes, with the field names of the status. Must not ask anybody.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use serde::Serialize;
+
+use crate::wire::mirror_rpc::{DescribedMirror, DescribedMirrorPartition};
+
+/// The answer of another process to DescribeClusterMirrors.
+#[derive(Clone, Debug)]
+pub struct PeerAnswer {
+    /// The member id of the process.
+    pub sidecar: Arc<str>,
+    /// Its mirrors, or why it did not answer.
+    pub mirrors: Result<Vec<DescribedMirror>, String>,
+}
+
+pub(super) fn encode(answers: &[PeerAnswer]) -> Result<Vec<u8>, serde_json::Error> {
+    let peers = answers.iter().map(|answer| PeerJson {
+        sidecar: &answer.sidecar,
+        error: answer.mirrors.as_ref().err().map(String::as_str),
+        mirrors: answer.mirrors.iter().flatten().map(mirror).collect(),
+    });
+    serde_json::to_vec(&peers.collect::<Vec<_>>())
+}
+
+#[derive(Serialize)]
+struct PeerJson<'a> {
+    sidecar: &'a str,
+    error: Option<&'a str>,
+    mirrors: Vec<MirrorJson<'a>>,
+}
+
+#[derive(Serialize)]
+struct MirrorJson<'a> {
+    name: &'a str,
+    source_reachable: bool,
+    jobs: Vec<JobJson<'a>>,
+    partitions: Vec<PartitionJson<'a>>,
+}
+
+#[derive(Serialize)]
+struct JobJson<'a> {
+    name: &'a str,
+    last_success_ms: Option<i64>,
+    last_error: Option<&'a str>,
+}
+
+#[derive(Serialize)]
+struct PartitionJson<'a> {
+    topic: &'a str,
+    partition: i32,
+    state: &'a str,
+    reason: Option<&'a str>,
+    retry_attempt: i16,
+    next_retry_seconds: Option<f64>,
+    permanent: bool,
+    source_last_stable_offset: Option<i64>,
+    destination_high_watermark: Option<i64>,
+    lag_records: Option<i64>,
+    undecided_records: Option<i64>,
+    lag_seconds: Option<f64>,
+    verified_offset: Option<i64>,
+    last_verified_seconds: Option<f64>,
+}
+
+fn mirror(described: &DescribedMirror) -> MirrorJson<'_> {
+    let jobs = described.jobs.iter().map(|job| JobJson {
+        name: &job.name,
+        last_success_ms: known(job.last_success_ms),
+        last_error: job.error_message.as_deref(),
+    });
+    let partitions = described.topics.iter().flat_map(|topic| {
+        // A process names an owner only for its own partitions.
+        let own = topic.partitions.iter().filter(|one| one.sidecar.is_some());
+        own.map(|one| partition(&topic.topic_name, one))
+    });
+    MirrorJson {
+        name: &described.mirror_name,
+        source_reachable: described.source_reachable,
+        jobs: jobs.collect(),
+        partitions: partitions.collect(),
+    }
+}
+
+fn partition<'a>(topic: &'a str, one: &'a DescribedMirrorPartition) -> PartitionJson<'a> {
+    PartitionJson {
+        topic,
+        partition: one.partition_index,
+        state: &one.state_value,
+        reason: one.error_message.as_deref(),
+        retry_attempt: one.retry_attempt.max(0),
+        next_retry_seconds: seconds(one.next_retry_ms),
+        permanent: one.retry_attempt < 0,
+        source_last_stable_offset: known(one.source_offset),
+        destination_high_watermark: known(one.destination_offset),
+        lag_records: known(one.lag),
+        undecided_records: known(one.undecided_records),
+        lag_seconds: seconds(one.lag_ms),
+        verified_offset: known(one.verified_offset),
+        last_verified_seconds: seconds(one.last_verified_ms),
+    }
+}
+
+/// The protocol has -1 for an unknown figure.
+fn known(figure: i64) -> Option<i64> {
+    (figure >= 0).then_some(figure)
+}
+
+fn seconds(millis: i64) -> Option<f64> {
+    Some(Duration::from_millis(millis.try_into().ok()?).as_secs_f64())
+}

@@ -1,0 +1,78 @@
+//! Processes that have left the group. The group itself forgets them. Must not read a clock.
+
+use std::collections::{BTreeSet, VecDeque};
+use std::time::Duration;
+
+use serde::Serialize;
+use tokio::time::Instant;
+
+/// An operator may have removed the process on purpose.
+const MISSED_FOR: Duration = Duration::from_secs(6 * 3600);
+
+/// Never has more names than the largest group had members.
+#[derive(Debug, Default)]
+pub(super) struct Roll {
+    present: BTreeSet<String>,
+    /// The oldest first.
+    missing: VecDeque<(String, Instant)>,
+}
+
+#[derive(Serialize)]
+pub(super) struct MissingJson {
+    sidecar: String,
+    age_seconds: u64,
+}
+
+impl Roll {
+    /// Takes the members of now. A new name replaces a missing one: a container can return under another name.
+    pub(super) fn call(&mut self, members: BTreeSet<String>, now: Instant) {
+        // This process is outside the group itself.
+        if members.is_empty() {
+            return;
+        }
+        let wanted = self.present.len().saturating_add(self.missing.len());
+        let left = self.present.difference(&members);
+        self.missing.extend(left.map(|name| (name.clone(), now)));
+        self.missing.retain(|(name, _)| !members.contains(name));
+        while self.missing.len() > wanted.saturating_sub(members.len()) {
+            self.missing.pop_front();
+        }
+        self.missing
+            .retain(|(_, since)| now.saturating_duration_since(*since) < MISSED_FOR);
+        self.present = members;
+    }
+
+    pub(super) fn missing(&self, now: Instant) -> Vec<MissingJson> {
+        let missing = self.missing.iter().map(|(name, since)| MissingJson {
+            sidecar: name.clone(),
+            age_seconds: now.saturating_duration_since(*since).as_secs(),
+        });
+        missing.collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_process_is_missed_until_it_returns_is_replaced_or_hours_have_passed() {
+        let (mut roll, begin) = (Roll::default(), Instant::now());
+        for (hours, members, missed) in [
+            (0, "abc", ""),
+            (0, "", ""),
+            (0, "a", "bc"),
+            (0, "ac", "b"),
+            (0, "acd", ""),
+            (0, "ace", ""),
+            (1, "ac", "e"),
+            (6, "ac", "e"),
+            (7, "ac", ""),
+        ] {
+            let now = begin + Duration::from_secs(hours * 3600);
+            roll.call(members.chars().map(String::from).collect(), now);
+            let found = roll.missing(now).into_iter().map(|one| one.sidecar);
+            assert_eq!(found.collect::<String>(), missed, "{hours} {members}");
+        }
+    }
+}
