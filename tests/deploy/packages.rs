@@ -1,5 +1,5 @@
 //! The packages that `deploy/packages` builds, here of the debug build: what is inside, and that each part works. Must not need a broker,
-//! nor change the system. `tests/mirror/packages.rs` installs them.
+//! nor change the system. `tests/deploy/install` installs them.
 
 #![expect(
     clippy::panic,

@@ -36,6 +36,7 @@ mod init;
 mod interrupted;
 mod jobs;
 mod operations;
+mod packages;
 mod page;
 mod plan;
 mod prometheus;
