@@ -586,6 +586,19 @@ async fn another_cluster_under_a_known_address_is_refused_and_not_used() {
 }
 
 #[tokio::test]
+async fn another_cluster_under_an_advertised_address_is_refused() {
+    let theirs = Arc::new(Mutex::new(metadata("second", &[], "t", &[])));
+    let stranger = scripted(&theirs).await;
+    let ours = metadata("first", &[(1, stranger.address)], "t", &[1]);
+    let bootstrap = scripted(&Arc::new(Mutex::new(ours))).await;
+    let cluster = Cluster::new(options(&[bootstrap.address])).unwrap();
+    cluster.refresh(Topics::All).await.unwrap();
+    let found = cluster.broker(BrokerId(1), Lane::Control).await;
+    let is_refused = matches!(found, Err(ConnectError::AnotherCluster { .. }));
+    assert!(is_refused, "{found:?}");
+}
+
+#[tokio::test]
 async fn when_all_known_addresses_are_dead_the_bootstrap_name_is_resolved_anew() {
     let answer = Arc::new(Mutex::new(MetadataResponse::default()));
     let old = scripted(&answer).await;

@@ -50,6 +50,13 @@ fn with(from: &str, to: &str) -> String {
 }
 
 #[test]
+fn servers_in_one_text_get_a_hint() {
+    let found = faults(&with("d:9092", "a:1,b:2"));
+    let hint = r#"write each server as a separate text: ["a:1", "b:2"]"#;
+    assert!(found.iter().any(|line| line.ends_with(hint)), "{found:?}");
+}
+
+#[test]
 fn the_minimal_file_has_the_defaults() {
     let (path, _) = shipped("truemirror.minimal.toml");
     let config = Config::load(&path).unwrap();

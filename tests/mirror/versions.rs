@@ -110,3 +110,40 @@ async fn mirrors(source: &KafkaCluster, destination: &KafkaCluster) {
     })
     .await;
 }
+
+/// For `tests/run full`: each test starts a cluster.
+mod long {
+    use super::*;
+    use crate::support::steps::{arrives, restart};
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_cluster_without_topic_ids_is_mirrored_from_and_to() {
+        let options = ClusterOptions::version("no-ids", "3.5.2").with_zookeeper();
+        both_ways(options.with("inter.broker.protocol.version", "2.7")).await;
+    }
+
+    /// Only the controller creates topics there, and the group does not tell a restarted member that it leads.
+    #[tokio::test(flavor = "multi_thread")]
+    async fn new_topics_reach_the_oldest_kafka_after_a_restart() {
+        let (source, _) = shared_pair().await;
+        let old = KafkaCluster::start(ClusterOptions {
+            brokers: 2,
+            ..ClusterOptions::version("two", "2.8.2").with_zookeeper()
+        })
+        .await;
+        // This makes the second broker the controller.
+        old.stop(1).await;
+        old.start_again(1);
+        old.wait_ready().await;
+        let name = unique("restarted");
+        let mut daemon = start(source, &old, &[&format!("{name}-.*")]);
+        for round in 0..3 {
+            let topic = format!("{name}-{round}");
+            source.create_topic(&topic, 1, 1, &[]).await;
+            produce(source, &topic, 0, &records(round, 5)).await;
+            arrives(source, &old, &[&topic]).await;
+            restart(&mut daemon).await;
+            wait_mirrored(&mut daemon, &topic, 0, SOON).await;
+        }
+    }
+}
