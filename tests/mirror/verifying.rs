@@ -6,6 +6,7 @@ use crate::state_cases::proxied_pair;
 use crate::support::daemon::{Daemon, config, verified};
 use crate::support::kafka::unique;
 use crate::support::operate::done;
+use crate::support::poll_until;
 use crate::support::producer::{TestRecord, records};
 use crate::support::proxy::{Action, Rule};
 use crate::support::raw::{FETCH, on_records_with, position};
@@ -71,6 +72,12 @@ async fn a_copied_record_that_is_another_than_the_sources_is_found() {
     let recover = ["recover", "--mirror", "test", "--topics", &topic];
     done(&mut daemon, &recover).await;
     assert_eq!(wait_failed(&mut daemon, &topic, 0, &words, SOON).await, why);
+    // The status may still show the first failure. A deletion before the second one would count as recovered.
+    poll_until("the second failure", SOON, async || {
+        let failures = daemon.log_lines_with(&["partition FAILED"]).len();
+        (failures > 1).then_some(()).ok_or_else(String::new)
+    })
+    .await;
     destination.delete_topic(&topic).await;
     wait_failed(&mut daemon, &topic, 0, &["was deleted"], SOON).await;
     done(&mut daemon, &recover).await;
