@@ -37,6 +37,8 @@ mod init;
 mod interrupted;
 mod jobs;
 mod operations;
+mod packages;
+mod page;
 mod plan;
 mod prometheus;
 mod protocol;
