@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 
 use super::document::Section;
 use super::read_address;
-use super::security::{Security, read_security};
+use super::security::{Login, Security, ServerTls, read_security, read_server_tls, secret};
 use crate::domain::address::Address;
 
 /// `[destination.takeover]`
@@ -16,8 +16,14 @@ pub struct Takeover {
     pub broker_id: i32,
     /// Where the other brokers reach this process.
     pub bind: SocketAddr,
+    /// The address that the other brokers get. By default the address of `bind`.
+    pub advertised: Address,
     /// TLS and login at the controllers.
     pub security: Security,
+    /// Our certificate, for brokers that use TLS among themselves.
+    pub tls: Option<ServerTls>,
+    /// The login that the brokers use among themselves.
+    pub sasl: Option<Login>,
 }
 
 /// Reads the table, if it is there.
@@ -25,6 +31,8 @@ pub(super) fn read_takeover(section: Section<'_>) -> Option<Takeover> {
     const BROKER_ID: &str = "a node.id that no broker and no controller has, a whole number from 0";
     const BIND: &str = "\"10.0.0.5:9095\"";
     let security = read_security(section.section("security"));
+    let tls = read_server_tls(section.section("tls"), true);
+    let sasl = read_login(section.section("sasl"));
     if !section.is_there() {
         section.finish();
         return None;
@@ -51,11 +59,38 @@ pub(super) fn read_takeover(section: Section<'_>) -> Option<Takeover> {
         }
         bind
     });
+    let advertised = section.optional_text("advertised").and_then(|text| {
+        read_address(&text.text)
+            .map_err(|error| section.fault("advertised", text.at, &error.to_string()))
+            .ok()
+    });
     section.finish();
+    let bind = bind.flatten()?;
     Some(Takeover {
         controllers,
         broker_id: i32::try_from(broker_id).unwrap_or(0),
-        bind: bind.flatten()?,
+        bind,
+        advertised: advertised.unwrap_or_else(|| Address {
+            host: bind.ip().to_string().into(),
+            port: bind.port(),
+        }),
         security,
+        tls,
+        sasl,
+    })
+}
+
+fn read_login(section: Section<'_>) -> Option<Login> {
+    let username = section.optional_text("username");
+    let password = secret(&section, "password_file", "password_env");
+    if section.is_there() {
+        section.require(username.is_some(), "username", "\"kafka\"");
+        let example = "\"/etc/truemirror/broker-password\"";
+        section.require(password.is_some(), "password_file", example);
+    }
+    section.finish();
+    Some(Login {
+        username: username?.text,
+        password: password?,
     })
 }

@@ -39,10 +39,10 @@ macro_rules! calls {
     ($($method:ident $request:ident,)+) => {
         /// All offered calls, by rising keys. Ordinary clients need other calls, so they see at once that this is no broker.
         fn offered(login: bool) -> Vec<ApiVersion> {
-            let mut offered = vec![range_of::<ApiVersionsRequest>(), $( range_of::<$request>(), )+];
+            let mut offered = vec![ApiVersion::of::<ApiVersionsRequest>(), $( ApiVersion::of::<$request>(), )+];
             if login {
-                offered.push(range_of::<SaslHandshakeRequest>());
-                offered.push(range_of::<SaslAuthenticateRequest>());
+                offered.push(ApiVersion::of::<SaslHandshakeRequest>());
+                offered.push(ApiVersion::of::<SaslAuthenticateRequest>());
             }
             offered.sort_by_key(|range| range.api_key);
             offered
@@ -82,14 +82,6 @@ macro_rules! calls {
 }
 
 for_every_call!(calls);
-
-fn range_of<R: Request>() -> ApiVersion {
-    ApiVersion {
-        api_key: R::API_KEY,
-        min_version: *R::VERSIONS.start(),
-        max_version: *R::VERSIONS.end(),
-    }
-}
 
 pub(super) fn body<R: Request>(header: &RequestHeader, r: &mut Reader) -> Result<R, Rejection> {
     let (api, api_key, version) = (R::NAME, R::API_KEY, header.version);
@@ -148,7 +140,7 @@ pub(super) fn versions(
     } else {
         let response = ApiVersionsResponse {
             error_code: ErrorCode::UNSUPPORTED_VERSION,
-            api_keys: vec![range_of::<ApiVersionsRequest>()],
+            api_keys: vec![ApiVersion::of::<ApiVersionsRequest>()],
             ..ApiVersionsResponse::default()
         };
         (0, response)

@@ -9,14 +9,14 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use bytes::{Buf, Bytes, BytesMut};
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use bytes::Bytes;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Notify;
 use tokio::task::JoinSet;
-use tokio::time::{Instant, sleep, sleep_until, timeout};
+use tokio::time::{Instant, sleep, sleep_until};
 use tracing::debug;
 
+use super::admission::Admission;
 use super::broker::{Beats, is_alive};
 use super::trouble::Trouble;
 use crate::domain::takeover::{Answer, Asked, CutLog};
@@ -25,22 +25,10 @@ use crate::security::Places;
 use crate::wire::api::fetch::{
     EpochEndOffset, FetchRequest, FetchResponse, FetchableTopicResponse, PartitionData,
 };
-use crate::wire::bounded::Reader;
 use crate::wire::error_code::ErrorCode;
-use crate::wire::frame::{LENGTH_BYTES, RequestHeader, checked_length, encode_response};
-use crate::wire::schema::Request;
 
 /// Connections at the same time. Each broker has a few.
 const CONNECTIONS: usize = 256;
-
-/// The largest request. It names the partitions that we lead.
-const REQUEST_BYTES: usize = 1 << 20;
-
-/// The most memory to reserve before the bytes arrive.
-const RESERVED_BYTES: usize = 16 * 1024;
-
-/// The longest wait for the next request, and for a follower to take its answer.
-const PATIENCE: Duration = Duration::from_secs(30);
 
 /// The longest wait with an answer (`replica.fetch.wait.max.ms`).
 const LONG_POLL: Duration = Duration::from_millis(500);
@@ -195,18 +183,22 @@ pub(super) struct Port {
 
 impl Port {
     /// Opens the port and serves `logs`.
-    pub(super) async fn open(bind: SocketAddr, logs: Arc<Logs>) -> Result<Self, Trouble> {
+    pub(super) async fn open(
+        bind: SocketAddr,
+        admission: Arc<Admission>,
+        logs: Arc<Logs>,
+    ) -> Result<Self, Trouble> {
         let listener = TcpListener::bind(bind).await.map_err(|error| {
             let what = format!("cannot listen on {bind} (destination.takeover.bind)");
             Trouble::passing(&what, &error)
         })?;
         let mut serving = JoinSet::new();
-        serving.spawn(accept(listener, logs));
+        serving.spawn(accept(listener, admission, logs));
         Ok(Self { _serving: serving })
     }
 }
 
-async fn accept(listener: TcpListener, logs: Arc<Logs>) {
+async fn accept(listener: TcpListener, admission: Arc<Admission>, logs: Arc<Logs>) {
     let places = Places::new(CONNECTIONS);
     let mut connections = JoinSet::new();
     loop {
@@ -219,9 +211,9 @@ async fn accept(listener: TcpListener, logs: Arc<Logs>) {
                 let Ok(place) = places.take(peer.ip()) else {
                     continue;
                 };
-                let logs = Arc::clone(&logs);
+                let (admission, logs) = (Arc::clone(&admission), Arc::clone(&logs));
                 connections.spawn(async move {
-                    let end = serve(stream, &logs).await;
+                    let end = serve(stream, &admission, &logs).await;
                     debug!(%peer, ?end, "connection for followers ends");
                     drop(place);
                 });
@@ -234,61 +226,31 @@ async fn accept(listener: TcpListener, logs: Arc<Logs>) {
     }
 }
 
-async fn serve(mut stream: TcpStream, logs: &Logs) -> io::Result<()> {
-    let refused = |words: String| io::Error::new(io::ErrorKind::InvalidData, words);
+async fn serve(stream: TcpStream, admission: &Admission, logs: &Logs) -> io::Result<()> {
     stream.set_nodelay(true)?;
-    let mut buffer = BytesMut::new();
+    let mut peer = admission.admit(stream).await?;
     loop {
-        let Some(frame) = timeout(PATIENCE, read_frame(&mut stream, &mut buffer)).await?? else {
-            return Ok(());
-        };
-        let mut reader = Reader::new(frame);
-        let header = RequestHeader::decode(&mut reader).map_err(io::Error::other)?;
-        if header.api_key != FetchRequest::API_KEY {
-            return Err(refused(format!(
-                "API {} is not for followers",
-                header.api_key
-            )));
-        }
-        let request: FetchRequest = header.decode_body(&mut reader).map_err(io::Error::other)?;
+        let (header, request) = peer.request::<FetchRequest>().await?;
         let follower = request.replica_id.max(request.replica_state.replica_id);
         if follower < BrokerId(0) {
-            return Err(refused("a consumer".to_owned()));
+            return Err(io::Error::other("the request is from a consumer"));
         }
         let answer = response(logs.answer(follower, &request).await);
-        let frame = encode_response::<FetchRequest>(&answer, header.version, header.correlation_id);
-        let mut frame = frame.map_err(io::Error::other)?;
-        timeout(PATIENCE, stream.write_all_buf(&mut frame)).await??;
-    }
-}
-
-/// The next frame without its length; `None` if the peer has left.
-async fn read_frame(stream: &mut TcpStream, buffer: &mut BytesMut) -> io::Result<Option<Bytes>> {
-    loop {
-        let mut missing = LENGTH_BYTES;
-        if let Some(prefix) = buffer.first_chunk::<LENGTH_BYTES>() {
-            let length = checked_length(*prefix, REQUEST_BYTES).map_err(io::Error::other)?;
-            let whole = length.saturating_add(LENGTH_BYTES);
-            if buffer.len() >= whole {
-                buffer.advance(LENGTH_BYTES);
-                return Ok(Some(buffer.split_to(length).freeze()));
-            }
-            missing = whole.saturating_sub(buffer.len());
-        }
-        buffer.reserve(missing.min(RESERVED_BYTES));
-        if stream.read_buf(buffer).await? == 0 {
-            return Ok(None);
-        }
+        peer.answer::<FetchRequest>(&header, answer).await?;
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use bytes::BytesMut;
+    use tokio::io::AsyncWriteExt;
     use tokio::sync::watch;
 
+    use super::super::peer::read_frame;
     use super::*;
     use crate::domain::types::LeaderEpoch;
     use crate::wire::api::fetch::{FetchPartition, FetchTopic, ReplicaState};
+    use crate::wire::bounded::Reader;
     use crate::wire::frame::{RequestFrame, decode_response, response_correlation_id};
 
     async fn ask(stream: &mut TcpStream, request: &FetchRequest) -> Option<FetchResponse> {
@@ -311,7 +273,7 @@ mod tests {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
         let mut tasks = JoinSet::new();
-        tasks.spawn(accept(listener, logs));
+        tasks.spawn(accept(listener, Arc::default(), logs));
         let follower = FetchRequest {
             replica_state: ReplicaState {
                 replica_id: BrokerId(1),

@@ -4,11 +4,13 @@
 //! [`domain::takeover`](crate::domain::takeover) decides each step from what the cluster shows. So a process that was killed leaves nothing
 //! behind that [`Takeover::heal`] cannot give back, and nothing has to be remembered.
 
+mod admission;
 mod broker;
 mod controllers;
 mod followers;
 mod following;
 mod group;
+mod peer;
 mod replicas;
 mod surroundings;
 mod trouble;
@@ -20,6 +22,7 @@ use tokio::sync::watch;
 use tokio_util::task::TaskTracker;
 use tracing::{info, warn};
 
+use self::admission::Admission;
 use self::broker::{Broker, Registration};
 use self::controllers::Controllers;
 use self::followers::{Logs, Port};
@@ -28,7 +31,6 @@ use self::replicas::Replicas;
 use self::surroundings::Surroundings;
 pub use self::trouble::Trouble;
 use crate::config;
-use crate::domain::address::Address;
 use crate::domain::types::{BrokerId, TopicId, TopicPartition};
 use crate::kafka::cluster::{Cluster, Topics};
 use crate::kafka::dial::Secured;
@@ -108,6 +110,7 @@ impl Takeover {
     pub async fn check(&self) -> Result<(), Trouble> {
         let surroundings = surroundings::look(&self.cluster, self.timeout).await?;
         self.check_controllers(&surroundings).await?;
+        Admission::new(&self.config, &surroundings.listener).await?;
         // Empty requests need the same rights.
         self.replicas().pending(std::iter::empty()).await?;
         self.replicas().assign(Vec::new()).await?;
@@ -139,13 +142,6 @@ impl Takeover {
             return Err(Trouble::Refused(format!(
                 "clients and brokers use the same listener {}, and clusters before Kafka 4.3 would create partitions of new topics on \
                  truemirror: give the brokers a listener of their own (inter.broker.listener.name)",
-                listener.name
-            )));
-        }
-        if listener.protocol != 0 {
-            return Err(Trouble::Refused(format!(
-                "the brokers use TLS or a login among themselves (listener {}): truemirror can only join brokers with the protocol \
-                 PLAINTEXT",
                 listener.name
             )));
         }
@@ -226,14 +222,11 @@ impl Takeover {
         }
         let (told, beats) = watch::channel(None);
         let logs = Arc::new(Logs::new(beats));
-        let bind = self.config.bind;
-        let _port = Port::open(bind, Arc::clone(&logs)).await?;
+        let admission = Arc::new(Admission::new(&self.config, &surroundings.listener).await?);
+        let _port = Port::open(self.config.bind, Arc::clone(&admission), Arc::clone(&logs)).await?;
         let registration = Registration {
             id: self.id(),
-            address: Address {
-                host: bind.ip().to_string().into(),
-                port: bind.port(),
-            },
+            address: self.config.advertised.clone(),
             surroundings: &surroundings,
         };
         let broker = registration.register(self.controllers(), told).await?;
@@ -259,7 +252,7 @@ impl Takeover {
         if let Err(trouble) = left {
             warn!(broker = self.id().0, %trouble, "truemirror stays registered as a fenced broker");
         }
-        outcome
+        outcome.map_err(|trouble| admission.obstacle().unwrap_or(trouble))
     }
 
     /// Moves partitions away that the controllers have placed on us while we were not fenced: those of topics that somebody created then.

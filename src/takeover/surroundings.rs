@@ -33,6 +33,9 @@ pub(super) struct BrokerListener {
     pub(super) name: Arc<str>,
     /// The number of its security protocol.
     pub(super) protocol: i16,
+    pub(super) has_tls: bool,
+    /// The SASL mechanism, if the brokers log in.
+    pub(super) mechanism: Option<Arc<str>>,
     /// True if the brokers have no other listener, so that clients use it too.
     pub(super) is_shared: bool,
 }
@@ -66,9 +69,13 @@ impl BrokerListener {
             let other = other.trim();
             !other.eq_ignore_ascii_case(&name) && !is_controllers(other)
         });
+        let mechanism = found("sasl.mechanism.inter.broker.protocol");
+        let mechanism = mechanism.unwrap_or_else(|| "GSSAPI".into());
         Ok(Self {
             name: Arc::clone(&name),
             protocol: *number,
+            has_tls: protocol.ends_with("SSL"),
+            mechanism: protocol.starts_with("SASL").then_some(mechanism),
             is_shared: others.count() == 0,
         })
     }

@@ -5,7 +5,7 @@
 use std::sync::Arc;
 
 use crate::wire::error_code::ErrorCode;
-use crate::wire::schema::{wire_api, wire_struct};
+use crate::wire::schema::{Request, wire_api, wire_struct};
 
 wire_api! {
     "ApiVersions" key 18, versions 0..=4, flexible from 3:
@@ -38,6 +38,17 @@ wire_struct! {
         api_key: i16 [0..],
         min_version: i16 [0..],
         max_version: i16 [0..],
+    }
+}
+
+impl ApiVersion {
+    /// The versions of a request that this codec reads.
+    pub fn of<R: Request>() -> Self {
+        Self {
+            api_key: R::API_KEY,
+            min_version: *R::VERSIONS.start(),
+            max_version: *R::VERSIONS.end(),
+        }
     }
 }
 

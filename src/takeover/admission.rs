@@ -1,0 +1,264 @@
+//! Lets the real brokers in as they let each other in: with TLS, with a login, or with both. Must not answer a fetch.
+//!
+//! A wrong login gets no answer. A client that comes here by mistake would take a refusal for final, but retries after a closed connection.
+
+use std::io;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use base64::Engine as _;
+use base64::prelude::BASE64_STANDARD_NO_PAD;
+use tokio::net::TcpStream;
+use tokio::sync::Semaphore;
+use tokio::task::spawn_blocking;
+use tokio::time::{sleep, timeout};
+
+use super::peer::Peer;
+use super::surroundings::BrokerListener;
+use super::trouble::Trouble;
+use crate::config;
+use crate::domain::error_chain::chain;
+use crate::security::{TlsFault, TlsServer, read_secret};
+use crate::wire::api::api_versions::{ApiVersion, ApiVersionsRequest, ApiVersionsResponse};
+use crate::wire::api::sasl::{
+    AuthBytes, SaslAuthenticateRequest, SaslAuthenticateResponse, SaslHandshakeRequest,
+    SaslHandshakeResponse,
+};
+use crate::wire::frame::RequestHeader;
+use crate::wire::sasl::{Iterations, Mechanism, ScramCredential, ScramHash, ScramServer, plain};
+
+/// The time limit for reading the files, and for the TLS handshake and the login of a broker.
+const LIMIT: Duration = Duration::from_secs(10);
+
+/// The pause after a wrong login, so that nobody can try passwords fast.
+const REFUSAL_PAUSE: Duration = Duration::from_millis(100);
+
+/// Passwords that are hashed at the same time.
+static HASHING: Semaphore = Semaphore::const_new(2);
+
+/// The TLS and the login of our port.
+#[derive(Default)]
+pub(super) struct Admission {
+    tls: Option<TlsServer>,
+    login: Option<Login>,
+    has_admitted: AtomicBool,
+    /// The first wrong certificate or login, in words.
+    refusal: OnceLock<String>,
+}
+
+impl Admission {
+    /// Reads the files that the listener of the brokers makes necessary.
+    pub(super) async fn new(
+        config: &config::Takeover,
+        listener: &BrokerListener,
+    ) -> Result<Self, Trouble> {
+        const WHAT: &str = "cannot read the files of [destination.takeover]";
+        let (config, listener) = (config.clone(), listener.clone());
+        timeout(
+            LIMIT,
+            spawn_blocking(move || Self::read(&config, &listener)),
+        )
+        .await
+        .map_err(|error| Trouble::passing(WHAT, &error))?
+        .map_err(|error| Trouble::passing(WHAT, &error))?
+        .map_err(Trouble::Refused)
+    }
+
+    fn read(config: &config::Takeover, listener: &BrokerListener) -> Result<Self, String> {
+        let name = &listener.name;
+        let mut admission = Self::default();
+        if let Some(mechanism) = &listener.mechanism {
+            let known = Mechanism::from_name(mechanism);
+            let Some(known) = known.filter(|known| *known != Mechanism::OauthBearer) else {
+                return Err(format!(
+                    "the brokers log in to each other with {mechanism} (listener {name}), and truemirror can check only PLAIN and SCRAM: \
+                     set on_divergence = \"recreate\""
+                ));
+            };
+            let Some(login) = &config.sasl else {
+                return Err(format!(
+                    "the brokers log in to each other (listener {name}): add the table [destination.takeover.sasl] with their user and \
+                     password"
+                ));
+            };
+            let login = Login::read(known, login);
+            admission.login = Some(
+                login
+                    .map_err(|error| format!("[destination.takeover.sasl]: {}", chain(&*error)))?,
+            );
+        }
+        if listener.has_tls {
+            let Some(tls) = &config.tls else {
+                return Err(format!(
+                    "the brokers use TLS among themselves (listener {name}): add the table [destination.takeover.tls] with a certificate \
+                     that they trust"
+                ));
+            };
+            let tls = TlsServer::new("port for brokers", tls, Arc::new(|_| {}));
+            admission.tls =
+                Some(tls.map_err(|fault| format!("[destination.takeover.tls]: {fault}"))?);
+        }
+        Ok(admission)
+    }
+
+    /// The wrong certificate or login, if it has kept all brokers out. Another try would end in the same way.
+    pub(super) fn obstacle(&self) -> Option<Trouble> {
+        let refusal = self.refusal.get().cloned().map(Trouble::Refused);
+        refusal.filter(|_| !self.has_admitted.load(Ordering::Relaxed))
+    }
+
+    /// Runs the TLS handshake and the login.
+    pub(super) async fn admit(&self, stream: TcpStream) -> io::Result<Peer> {
+        let mut peer = match &self.tls {
+            None => Peer::new(stream),
+            Some(tls) => match timeout(LIMIT, Box::pin(tls.accept(stream))).await? {
+                Ok(stream) => Peer::new(stream),
+                Err(fault @ (TlsFault::Closed | TlsFault::Io(_) | TlsFault::NotTls)) => {
+                    return Err(io::Error::other(fault));
+                }
+                Err(fault) => {
+                    return Err(self.refuse(format!(
+                        "TLS between the brokers and truemirror fails: {fault}; correct [destination.takeover.tls]"
+                    )));
+                }
+            },
+        };
+        if let Some(login) = &self.login
+            && !timeout(LIMIT, login.run(&mut peer)).await??
+        {
+            sleep(REFUSAL_PAUSE).await;
+            let words = "the brokers log in with another user or password: correct [destination.takeover.sasl]";
+            return Err(self.refuse(words.to_owned()));
+        }
+        self.has_admitted.store(true, Ordering::Relaxed);
+        Ok(peer)
+    }
+
+    fn refuse(&self, words: String) -> io::Error {
+        self.refusal.get_or_init(|| words.clone());
+        io::Error::other(words)
+    }
+}
+
+/// The login that the brokers must show.
+struct Login {
+    mechanism: Mechanism,
+    username: String,
+    credential: ScramCredential,
+}
+
+impl Login {
+    fn read(
+        mechanism: Mechanism,
+        login: &config::Login,
+    ) -> Result<Self, Box<dyn std::error::Error>> {
+        let password = read_secret(&login.password)?;
+        let hash = mechanism.scram_hash().unwrap_or(ScramHash::Sha256);
+        // Kafka's default. Clients of the partition wait while a broker logs in.
+        let iterations = Iterations::new(Iterations::MIN)?;
+        Ok(Self {
+            mechanism,
+            username: login.username.clone(),
+            credential: ScramCredential::derive(
+                hash,
+                password.expose(),
+                rand::random(),
+                iterations,
+            )?,
+        })
+    }
+
+    /// Answers the calls of Kafka's `SaslClientAuthenticator`. False if the user or the password is wrong.
+    async fn run(&self, peer: &mut Peer) -> io::Result<bool> {
+        self.handshake(peer).await?;
+        let (header, first) = peer.request::<SaslAuthenticateRequest>().await?;
+        let Some(hash) = self.mechanism.scram_hash() else {
+            if !self.is_password(&first.auth_bytes.0).await? {
+                return Ok(false);
+            }
+            return say(peer, &header, Vec::new()).await.map(|()| true);
+        };
+        let (mut server, username) =
+            ScramServer::start(hash, &first.auth_bytes.0).map_err(io::Error::other)?;
+        let nonce = BASE64_STANDARD_NO_PAD.encode(rand::random::<[u8; 24]>());
+        let challenge = server.challenge(&self.credential, &nonce);
+        say(peer, &header, challenge.map_err(io::Error::other)?).await?;
+        let (header, proof) = peer.request::<SaslAuthenticateRequest>().await?;
+        match server.verify(&proof.auth_bytes.0) {
+            Ok(last) if username == self.username => say(peer, &header, last).await.map(|()| true),
+            _ => Ok(false),
+        }
+    }
+
+    async fn handshake(&self, peer: &mut Peer) -> io::Result<()> {
+        let (header, _) = peer.request::<ApiVersionsRequest>().await?;
+        // Brokers ask in version 0 before a login. Other clients would take the short answer for all that the cluster can do.
+        if header.version != 0 {
+            return Err(io::Error::other("the request is from a client"));
+        }
+        let versions = ApiVersionsResponse {
+            api_keys: vec![
+                ApiVersion::of::<SaslHandshakeRequest>(),
+                ApiVersion::of::<SaslAuthenticateRequest>(),
+            ],
+            ..ApiVersionsResponse::default()
+        };
+        peer.answer::<ApiVersionsRequest>(&header, versions).await?;
+        let (header, asked) = peer.request::<SaslHandshakeRequest>().await?;
+        if *asked.mechanism != *self.mechanism.name() {
+            return Err(io::Error::other("brokers do not use this mechanism"));
+        }
+        let agreed = SaslHandshakeResponse {
+            mechanisms: vec![asked.mechanism],
+            ..SaslHandshakeResponse::default()
+        };
+        peer.answer::<SaslHandshakeRequest>(&header, agreed).await
+    }
+
+    async fn is_password(&self, message: &[u8]) -> io::Result<bool> {
+        let plain::Login { username, password } =
+            plain::decode(message).map_err(io::Error::other)?;
+        let _permit = HASHING.acquire().await.map_err(io::Error::other)?;
+        let credential = self.credential.clone();
+        let fits = spawn_blocking(move || credential.verify_password(&password)).await?;
+        Ok(fits && username == self.username)
+    }
+}
+
+async fn say(peer: &mut Peer, header: &RequestHeader, message: Vec<u8>) -> io::Result<()> {
+    let answer = SaslAuthenticateResponse {
+        auth_bytes: AuthBytes(message.into()),
+        ..SaslAuthenticateResponse::default()
+    };
+    peer.answer::<SaslAuthenticateRequest>(header, answer).await
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_listener_that_the_table_does_not_fit_is_refused_with_the_remedy() {
+        let text = "[destination]\nbootstrap_servers = [\"d:1\"]\n[destination.takeover]\ncontrollers = [\"c:1\"]\nbroker_id = 9\n\
+                    bind = \"127.0.0.1:9\"\n[[mirror]]\nname = \"m\"\nsource.bootstrap_servers = [\"s:1\"]\ntopics.include = [\"t\"]\n";
+        let config = config::Config::parse("test.toml", text).unwrap();
+        let table = config.destination.takeover.unwrap();
+        for (has_tls, mechanism, remedy) in [
+            (true, None, "[destination.takeover.tls]"),
+            (false, Some("PLAIN"), "[destination.takeover.sasl]"),
+            (true, Some("GSSAPI"), "\"recreate\""),
+            (true, Some("OAUTHBEARER"), "\"recreate\""),
+        ] {
+            let listener = BrokerListener {
+                name: "INTERNAL".into(),
+                protocol: 3,
+                has_tls,
+                mechanism: mechanism.map(Arc::from),
+                is_shared: false,
+            };
+            let words = Admission::read(&table, &listener).err().unwrap();
+            assert!(words.contains(remedy), "{words}");
+        }
+    }
+}

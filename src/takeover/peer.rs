@@ -1,0 +1,90 @@
+//! Reads the requests of a real broker from its connection, and sends the answers. Must not know what the requests mean.
+
+use std::io;
+use std::time::Duration;
+
+use bytes::{Buf, Bytes, BytesMut};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
+use tokio::time::timeout;
+
+use crate::wire::bounded::Reader;
+use crate::wire::frame::{LENGTH_BYTES, RequestHeader, checked_length, encode_response};
+use crate::wire::schema::Request;
+
+/// The largest request. It names the partitions that we lead.
+const REQUEST_BYTES: usize = 1 << 20;
+
+/// The most memory to reserve before the bytes arrive.
+const RESERVED_BYTES: usize = 16 * 1024;
+
+/// The longest wait for the next request, and for a follower to take its answer.
+const PATIENCE: Duration = Duration::from_secs(30);
+
+/// A connection with or without TLS.
+pub(super) trait Stream: AsyncRead + AsyncWrite + Unpin + Send {}
+
+impl<S: AsyncRead + AsyncWrite + Unpin + Send> Stream for S {}
+
+/// The connection of a real broker.
+pub(super) struct Peer {
+    stream: Box<dyn Stream>,
+    buffer: BytesMut,
+}
+
+impl Peer {
+    pub(super) fn new(stream: impl Stream + 'static) -> Self {
+        Self {
+            stream: Box::new(stream),
+            buffer: BytesMut::new(),
+        }
+    }
+
+    /// The next request. A request of another API is an error.
+    pub(super) async fn request<R: Request>(&mut self) -> io::Result<(RequestHeader, R)> {
+        let frame = timeout(PATIENCE, read_frame(&mut self.stream, &mut self.buffer)).await??;
+        let mut reader = Reader::new(frame.ok_or(io::ErrorKind::UnexpectedEof)?);
+        let header = RequestHeader::decode(&mut reader).map_err(io::Error::other)?;
+        if header.api_key != R::API_KEY {
+            let words = format!("API {} came instead of {}", header.api_key, R::NAME);
+            return Err(io::Error::other(words));
+        }
+        let request = header.decode_body(&mut reader).map_err(io::Error::other)?;
+        Ok((header, request))
+    }
+
+    /// Answers the request with this header.
+    pub(super) async fn answer<R: Request>(
+        &mut self,
+        header: &RequestHeader,
+        answer: R::Response,
+    ) -> io::Result<()> {
+        let frame = encode_response::<R>(&answer, header.version, header.correlation_id);
+        let mut frame = frame.map_err(io::Error::other)?;
+        timeout(PATIENCE, self.stream.write_all_buf(&mut frame)).await??;
+        // TLS keeps bytes back until the flush.
+        timeout(PATIENCE, self.stream.flush()).await?
+    }
+}
+
+/// The next frame without its length; `None` if the peer has left.
+pub(super) async fn read_frame(
+    stream: &mut impl Stream,
+    buffer: &mut BytesMut,
+) -> io::Result<Option<Bytes>> {
+    loop {
+        let mut missing = LENGTH_BYTES;
+        if let Some(prefix) = buffer.first_chunk::<LENGTH_BYTES>() {
+            let length = checked_length(*prefix, REQUEST_BYTES).map_err(io::Error::other)?;
+            let whole = length.saturating_add(LENGTH_BYTES);
+            if buffer.len() >= whole {
+                buffer.advance(LENGTH_BYTES);
+                return Ok(Some(buffer.split_to(length).freeze()));
+            }
+            missing = whole.saturating_sub(buffer.len());
+        }
+        buffer.reserve(missing.min(RESERVED_BYTES));
+        if stream.read_buf(buffer).await? == 0 {
+            return Ok(None);
+        }
+    }
+}
