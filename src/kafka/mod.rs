@@ -11,6 +11,7 @@ pub mod comparer;
 pub mod connect;
 pub mod connection;
 pub mod contact;
+pub mod cursor;
 pub mod dial;
 mod driver;
 pub mod errors;

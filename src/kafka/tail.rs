@@ -65,6 +65,26 @@ pub async fn tail(
     })
 }
 
+/// The first offset that a comparison needs of a range that two logs have from an earlier copy. The last batch with records proves the
+/// common beginning. Transactions are compared too, because a stop leaves open transactions out.
+///
+/// # Errors
+/// See [`ReadError`].
+pub async fn proof_start(mut shared: VisibleReader, end: i64) -> Result<i64, ReadError> {
+    let floor = shared.position();
+    let mut start = floor;
+    while shared.position() < end
+        && let Some(batch) = shared.next().await?
+        && !batch.transactional
+        && batch.base_offset < end
+    {
+        if !batch.records.is_empty() {
+            start = batch.base_offset.max(floor);
+        }
+    }
+    Ok(start)
+}
+
 /// Reads all batches of the range. `None` if they have too many bytes and `any_size` is false.
 async fn window(
     cluster: &Cluster,

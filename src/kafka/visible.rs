@@ -18,7 +18,9 @@ use super::connection::Connection;
 use super::offsets::{OffsetKind, list_offsets};
 pub use super::read_error::{ReadError, TransientError, may_pass};
 use crate::domain::aborted::Aborted;
-use crate::domain::types::{BatchHeader, LeaderEpoch, ProducerId, TopicId, TopicPartition};
+use crate::domain::types::{
+    BatchHeader, BrokerId, LeaderEpoch, ProducerId, TopicId, TopicPartition,
+};
 use crate::wire::api::fetch::{FetchPartition, FetchRequest, FetchTopic, PartitionData};
 use crate::wire::batch::{BatchFault, Batches, RawBatch};
 use crate::wire::error_code::ErrorCode;
@@ -30,6 +32,9 @@ const LONG_POLL: Duration = Duration::from_millis(500);
 /// How many answers in a row may bring no progress before the reader gives up. Such answers are damaged, cut off or about other
 /// offsets.
 const FRUITLESS_ANSWERS: u32 = 4;
+
+/// The size of the first answer of a [sparing](VisibleReader::sparing) reader, in bytes.
+const SPARING_BYTES: i32 = 16 * 1024;
 
 /// One batch as a consumer would see it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -112,7 +117,10 @@ pub struct VisibleReader {
     end: i64,
     answer: Option<Answer>,
     fetch_bytes: i32,
+    /// The size of an answer unless a batch is larger. It doubles with each answer, up to the size in the options.
+    usual_bytes: i32,
     fruitless: u32,
+    replica: Option<BrokerId>,
 }
 
 impl VisibleReader {
@@ -133,8 +141,23 @@ impl VisibleReader {
             end: range.end,
             answer: None,
             fetch_bytes: options.fetch_bytes,
+            usual_bytes: options.fetch_bytes,
             fruitless: 0,
+            replica: None,
         }
+    }
+
+    /// Begins with small answers, for a caller that often needs only a batch or two.
+    pub fn sparing(mut self) -> Self {
+        self.usual_bytes = self.usual_bytes.min(SPARING_BYTES);
+        self.fetch_bytes = self.usual_bytes;
+        self
+    }
+
+    /// Reads the replica of this broker, also if it is a follower (KIP-392).
+    pub fn of_replica(mut self, broker: BrokerId) -> Self {
+        self.replica = Some(broker);
+        self
     }
 
     /// The next offset to read. All batches of the range below it were returned.
@@ -195,6 +218,11 @@ impl VisibleReader {
             return Ok(());
         };
         if answer.advanced {
+            self.usual_bytes = self
+                .usual_bytes
+                .saturating_mul(2)
+                .min(self.options.fetch_bytes);
+            self.fetch_bytes = self.usual_bytes;
             return Ok(());
         }
         self.fruitless = self.fruitless.saturating_add(1);
@@ -243,7 +271,7 @@ impl VisibleReader {
             }
         }
         self.position = header.end_offset().min(self.end);
-        self.fetch_bytes = self.options.fetch_bytes;
+        self.fetch_bytes = self.usual_bytes;
         self.fruitless = 0;
         if header.base_offset >= self.end {
             return Ok(None);
@@ -380,7 +408,8 @@ impl VisibleReader {
             .cluster
             .leader(&self.partition)
             .ok_or(Setback::Passing(TransientError::NoLeader))?;
-        let connecting = self.cluster.broker(leader, self.options.lane);
+        let broker = self.replica.unwrap_or(leader);
+        let connecting = self.cluster.broker(broker, self.options.lane);
         let connection = connecting.await.map_err(TransientError::Connect)?;
         if let Some(until) = connection.throttled_until() {
             sleep_until(until.min(deadline)).await;

@@ -13,7 +13,7 @@ use crate::kafka::admin::describe_configs;
 use crate::kafka::cluster::{Cluster, Lane, Side};
 use crate::kafka::comparer::Comparer;
 use crate::kafka::offsets::{OffsetKind, list_offsets};
-use crate::kafka::tail::tail;
+use crate::kafka::tail::{proof_start, tail};
 use crate::kafka::visible::{ReadError, ReadOptions, VisibleBatch, VisibleReader};
 use crate::kafka::words::describe;
 use crate::wire::empties::is_empty;
@@ -362,7 +362,9 @@ impl Question {
         compacted: bool,
     ) -> Result<Result<Compared, AlignFailure>, Unreadable> {
         let end = self.destination_log_end_offset;
-        let mut source = self.reader(&self.source, from);
+        let proof = proof_start(self.reader(&self.destination, from), self.shared.below).await;
+        let from = proof.map_err(|error| Unreadable::new(&error))?;
+        let mut source = self.reader(&self.source, from).sparing();
         let mut destination = self.reader(&self.destination, from);
         let mut ownership = Ownership::new(self.ours.clone());
         let mut compared = Compared::new(compacted, self.stops);

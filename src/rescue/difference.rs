@@ -6,10 +6,10 @@ use std::time::Duration;
 use super::RescueError;
 use crate::domain::types::{TopicId, TopicPartition};
 use crate::kafka::cluster::{Cluster, Lane};
+use crate::kafka::cursor::Cursor;
 use crate::kafka::offsets::{OffsetKind, list_offsets};
 use crate::kafka::visible::{ReadError, ReadOptions, VisibleReader};
 use crate::kafka::words::same;
-use crate::wire::records::Record;
 
 /// Offsets of the first window that is compared. Each further one, towards the beginning, is twice as long.
 const FIRST_WINDOW: i64 = 1_000;
@@ -133,7 +133,7 @@ impl Sides {
             request_timeout: self.request_timeout,
             ..ReadOptions::new(Lane::Compare, read_committed)
         };
-        VisibleReader::new(cluster.clone(), partition.clone(), topic_id, range, options)
+        VisibleReader::new(cluster.clone(), partition.clone(), topic_id, range, options).sparing()
     }
 
     /// The source's records from `from` on, as far as the destination's log reaches.
@@ -170,54 +170,5 @@ impl Sides {
         let range = from.max(ends.destination_stable)..ends.destination_end;
         let id = self.destination_topic_id;
         (!range.is_empty()).then(|| self.reader(&self.destination, partition, id, range, false))
-    }
-}
-
-/// Goes through a log record by record. Holds one batch.
-#[derive(Debug)]
-pub(super) struct Cursor {
-    reader: Option<VisibleReader>,
-    records: std::vec::IntoIter<Record>,
-    /// A record that [`Cursor::has`] has met and not passed yet.
-    met: Option<Record>,
-}
-
-impl Cursor {
-    /// Without a reader there are no records.
-    pub(super) fn new(reader: Option<VisibleReader>) -> Self {
-        Self {
-            reader,
-            records: Vec::new().into_iter(),
-            met: None,
-        }
-    }
-
-    /// The next record.
-    pub(super) async fn next(&mut self) -> Result<Option<Record>, ReadError> {
-        loop {
-            if let Some(record) = self.records.next() {
-                return Ok(Some(record));
-            }
-            let Some(reader) = &mut self.reader else {
-                return Ok(None);
-            };
-            match reader.next().await? {
-                Some(batch) => self.records = batch.records.into_iter(),
-                None => self.reader = None,
-            }
-        }
-    }
-
-    /// True if this log has the same record. Ask for rising offsets only.
-    pub(super) async fn has(&mut self, record: &Record) -> Result<bool, ReadError> {
-        loop {
-            match &self.met {
-                Some(met) if met.offset >= record.offset => return Ok(same(met, record)),
-                _ => self.met = self.next().await?,
-            }
-            if self.met.is_none() {
-                return Ok(false);
-            }
-        }
     }
 }

@@ -14,14 +14,16 @@ use std::time::Duration;
 use futures::{StreamExt, TryStreamExt, stream};
 use tokio::sync::OnceCell;
 
-use self::difference::{Cursor, Ends, Sides};
+use self::difference::{Ends, Sides};
 use self::writer::Writer;
 use crate::domain::append::AppendFailure;
 use crate::domain::types::{TopicId, TopicPartition};
 use crate::kafka::admin::{AdminError, NewTopic, create_topic};
 use crate::kafka::cluster::{Cluster, ClusterError, Topics};
 use crate::kafka::connect::BadAddress;
+use crate::kafka::cursor::Cursor;
 use crate::kafka::visible::ReadError;
+use crate::kafka::words::same;
 use crate::wire::encode::EncodeError;
 use crate::wire::error_code::ErrorCode;
 use crate::wire::records::Record;
@@ -241,7 +243,8 @@ impl Rescue {
         for reader in readers {
             let mut here = Cursor::new(reader);
             while let Some(record) = here.next().await? {
-                if there.has(&record).await? {
+                let theirs = there.at(record.offset).await?;
+                if theirs.is_some_and(|theirs| same(&theirs, &record)) {
                     continue;
                 }
                 found = found.saturating_add(1);

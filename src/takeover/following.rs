@@ -119,7 +119,8 @@ pub(super) async fn epoch_below(
             "offset {offset} of {partition} is inside of a batch that begins at {}",
             batch.base_offset
         ))),
-        None => Err(Trouble::Refused(format!(
+        // The cleaner has removed the batch since the comparison.
+        None => Err(Trouble::Passing(format!(
             "{partition} has no record at offset {}",
             offset.saturating_sub(1)
         ))),

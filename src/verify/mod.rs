@@ -2,6 +2,7 @@
 //!
 //! Reads the ends of the destination before those of the source: a mirror at work then never seems to be ahead.
 
+mod cleaned;
 mod ends;
 mod partition;
 mod pass;

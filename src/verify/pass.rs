@@ -23,6 +23,18 @@ pub(super) struct Unread {
     pub(super) error: ReadError,
 }
 
+impl Unread {
+    pub(super) const fn source(error: ReadError) -> Self {
+        let side = Side::Source;
+        Self { side, error }
+    }
+
+    pub(super) const fn destination(error: ReadError) -> Self {
+        let side = Side::Destination;
+        Self { side, error }
+    }
+}
+
 /// What one attempt has added to the progress. A drop without `keep` takes it back.
 pub(super) struct Counted<'a> {
     progress: &'a Progress,

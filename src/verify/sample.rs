@@ -80,7 +80,7 @@ impl Sample {
 }
 
 /// True unless both clusters say that they do not compact the topic.
-pub(super) async fn may_be_compacted(sides: &Sides) -> bool {
+async fn may_be_compacted(sides: &Sides) -> bool {
     let topics = [Arc::clone(&sides.partition.topic)];
     let (source, destination) = (&sides.source, &sides.destination);
     let (compacted, unknown) = compacted_topics(source, destination, &topics, &sides.options).await;

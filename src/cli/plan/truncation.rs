@@ -52,8 +52,12 @@ pub(super) async fn rows(pair: &Pair<'_>, topics: &BTreeSet<Arc<str>>) -> Vec<Ro
             match both.surplus(&tp, shared, options).await {
                 Ok(None) => {}
                 Ok(Some(surplus)) => {
+                    let cause = match surplus.is_cleaned {
+                        true => "compaction has made the whole partition differ from the source",
+                        false => "the source does not have them",
+                    };
                     let words = format!(
-                        "run removes {} records from offset {} to {}, because the source does not have them (on_divergence = \"truncate\")",
+                        "run removes {} records from offset {} to {}, because {cause} (on_divergence = \"truncate\")",
                         surplus.records,
                         surplus.from,
                         surplus.end.saturating_sub(1)

@@ -73,10 +73,8 @@ pub(super) async fn recreate(
                 let reason = reason_of(&partitions, partition);
                 let truncates = stage.on_divergence == OnDivergence::Truncate;
                 let obstacle = if truncates {
-                    let differing = differing(&partitions, topic_id);
-                    let indexes: Vec<i32> = differing.map(|(index, _)| *index).collect();
                     let known = known(topic_id, &source);
-                    lasting(stage.foresee_truncation(topic, &known, &indexes).await)?
+                    lasting(stage.foresee_truncation(topic, &known, partition).await)?
                 } else {
                     hindrance(stage, topic, &source).await?
                 };

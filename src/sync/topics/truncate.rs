@@ -11,9 +11,10 @@ use crate::domain::align::Shared;
 use crate::domain::state::DesiredState;
 use crate::domain::types::{TopicId, TopicPartition};
 use crate::takeover::{Cut, Takeover, Trouble};
-use crate::verify::{BothTopics, NoSurplus, Surplus, VerifyOptions};
+use crate::verify::{BothTopics, Surplus, VerifyOptions};
 
 /// Rounds until no partition has a surplus. The end of a log can have the end of an earlier transaction, which is then removed, too.
+/// The cleaner can also remove records between a comparison and the cut.
 const ROUNDS: usize = 4;
 
 /// The reason of a partition whose end was removed, until both logs are compared again.
@@ -78,33 +79,26 @@ impl Stage {
             request_timeout: self.request_timeout,
             ..VerifyOptions::default()
         };
-        let surplus = both
-            .surplus(partition, shared.unwrap_or_default(), options)
-            .await;
-        surplus.map_err(|reason| match reason {
-            NoSurplus::Unreadable(words) => Obstacle::Passing(StepError::Waiting(words)),
-            compacted @ NoSurplus::Compacted => Obstacle::Lasting(compacted.to_string()),
-        })
+        let surplus = Box::pin(both.surplus(partition, shared.unwrap_or_default(), options)).await;
+        surplus.map_err(|reason| StepError::Waiting(reason.to_string()).into())
     }
 
-    /// Finds out whether truemirror can remove the end of these partitions, and whether that repairs them. Changes nothing.
+    /// Finds out whether truemirror can remove the end of logs, and whether this partition has an end to remove. Changes nothing.
     pub(super) async fn foresee_truncation(
         &self,
         topic: &Arc<str>,
         differing: &Differing,
-        partitions: &[i32],
+        partition: i32,
     ) -> Result<(), Obstacle> {
         self.takeover()?.check().await?;
-        for partition in partitions {
-            let tp = TopicPartition {
-                topic: Arc::clone(topic),
-                partition: *partition,
-            };
-            if self.surplus(&tp, differing).await?.is_none() {
-                return Err(Obstacle::Lasting(format!(
-                    "partition {partition} has no end that only the destination has"
-                )));
-            }
+        let tp = TopicPartition {
+            topic: Arc::clone(topic),
+            partition,
+        };
+        if self.surplus(&tp, differing).await?.is_none() {
+            return Err(Obstacle::Lasting(format!(
+                "partition {partition} has no end that only the destination has"
+            )));
         }
         Ok(())
     }
@@ -114,7 +108,7 @@ impl Stage {
         &self,
         topic: &Arc<str>,
         differing: &Differing,
-        cuts: &[Cut],
+        offsets: &[(i32, i64)],
     ) -> Result<(), StepError> {
         let remembered = async || {
             let (mirror, name) = (Arc::clone(&self.mirror), Arc::clone(topic));
@@ -128,9 +122,7 @@ impl Stage {
                 "the destination topic is another one".to_owned(),
             ));
         };
-        let offsets = cuts.iter().map(|cut| (cut.partition.partition, cut.from));
-        let offsets: Vec<(i32, i64)> = offsets.collect();
-        let (source, which) = (differing.source_topic_id, Which::From(&offsets));
+        let (source, which) = (differing.source_topic_id, Which::From(offsets));
         save_records(self, topic, source, &there, &remembered().await?, which).await?;
         // Saving can take long. An operator may have paused or stopped the topic meanwhile.
         match remembered().await?.desired {
@@ -149,9 +141,10 @@ impl Stage {
     ) -> Result<(), Obstacle> {
         let takeover = self.takeover()?;
         takeover.heal(std::slice::from_ref(topic)).await?;
+        let mut partitions: Vec<i32> = (0..differing.partitions).collect();
         for _ in 0..ROUNDS {
-            let mut cuts = Vec::new();
-            for partition in 0..differing.partitions {
+            let (mut cuts, mut own) = (Vec::new(), Vec::new());
+            for partition in std::mem::take(&mut partitions) {
                 let tp = TopicPartition {
                     topic: Arc::clone(topic),
                     partition,
@@ -161,8 +154,11 @@ impl Stage {
                 };
                 warn!(
                     mirror = %self.mirror, %topic, partition, from_offset = surplus.from, end_offset = surplus.end,
-                    records = surplus.records, "truemirror removes the records that only the destination has"
+                    records = surplus.records, cleaned = surplus.is_cleaned,
+                    "truemirror removes the records that only the destination has"
                 );
+                partitions.push(partition);
+                own.push((partition, surplus.own_from));
                 cuts.push(Cut {
                     partition: tp,
                     topic_id: differing.destination_topic_id,
@@ -175,7 +171,7 @@ impl Stage {
                 return Ok(());
             }
             if self.rescue {
-                self.save_ends(topic, differing, &cuts).await?;
+                self.save_ends(topic, differing, &own).await?;
             }
             takeover.cut(&cuts).await?;
         }
