@@ -10,6 +10,7 @@ use crate::kafka::cursor::Cursor;
 use crate::kafka::offsets::{OffsetKind, list_offsets};
 use crate::kafka::visible::{ReadError, ReadOptions, VisibleReader};
 use crate::kafka::words::same;
+use crate::wire::records::Record;
 
 /// Offsets of the first window that is compared. Each further one, towards the beginning, is twice as long.
 const FIRST_WINDOW: i64 = 1_000;
@@ -146,6 +147,20 @@ impl Sides {
         let range = from.max(ends.source_start)..ends.source_end.min(ends.destination_end);
         let id = self.source_topic_id;
         (!range.is_empty()).then(|| self.reader(&self.source, partition, id, range, true))
+    }
+
+    /// The destination's record at `offset`, if there is one.
+    pub(super) async fn record_at(
+        &self,
+        partition: &TopicPartition,
+        ends: &Ends,
+        offset: i64,
+    ) -> Result<Option<Record>, ReadError> {
+        let range =
+            offset.max(ends.destination_start)..offset.saturating_add(1).min(ends.destination_end);
+        let id = self.destination_topic_id;
+        let reader = self.reader(&self.destination, partition, id, range, false);
+        Cursor::new(Some(reader)).next().await
     }
 
     /// The destination's records from `from` on, without aborted transactions.

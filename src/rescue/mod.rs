@@ -251,7 +251,7 @@ impl Rescue {
                 let size = size_of(&record);
                 if !batch.is_empty() && bytes.saturating_add(size) > BATCH_BYTES {
                     let full = std::mem::take(&mut batch);
-                    self.write(&mut writer, partition, full).await?;
+                    self.write(&mut writer, partition, ends, full).await?;
                     bytes = 0;
                 }
                 bytes = bytes.saturating_add(size);
@@ -259,7 +259,7 @@ impl Rescue {
             }
         }
         if !batch.is_empty() {
-            self.write(&mut writer, partition, batch).await?;
+            self.write(&mut writer, partition, ends, batch).await?;
         }
         Ok(found)
     }
@@ -268,13 +268,14 @@ impl Rescue {
         &self,
         writer: &mut Option<Writer>,
         partition: &TopicPartition,
+        ends: &Ends,
         records: Vec<Record>,
     ) -> Result<(), RescueError> {
         let writer = match writer {
             Some(writer) => writer,
             None => {
                 let topic_id = *self.created.get_or_try_init(|| self.create()).await?;
-                writer.insert(Writer::new(
+                let writer = writer.insert(Writer::new(
                     self.writing.clone(),
                     TopicPartition {
                         topic: Arc::clone(&self.parts.rescue_topic),
@@ -283,7 +284,12 @@ impl Rescue {
                     topic_id,
                     self.parts.request_timeout,
                     self.parts.wall_clock_ms,
-                ))
+                ));
+                if let Some(offset) = writer.last_offset().await? {
+                    let found = self.sides.record_at(partition, ends, offset).await?;
+                    writer.compare_last(found.as_ref());
+                }
+                writer
             }
         };
         writer.write(records).await

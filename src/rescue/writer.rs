@@ -30,6 +30,8 @@ pub(super) struct Writer {
     wall_clock_ms: fn() -> i64,
     /// The end of the rescue partition, and the first old offset that it does not have yet.
     saved: (i64, i64),
+    /// The record that was read last from the rescue partition.
+    last: Option<Record>,
 }
 
 impl Writer {
@@ -55,18 +57,44 @@ impl Writer {
             topic_id,
             wall_clock_ms,
             saved: (0, 0),
+            last: None,
+        }
+    }
+
+    /// The old offset of the last record that was saved before.
+    pub(super) async fn last_offset(&mut self) -> Result<Option<i64>, RescueError> {
+        let settled = timeout(PATIENCE, self.settle()).await;
+        settled.map_err(|_| self.late())??;
+        Ok(self.last.as_ref().and_then(old_offset))
+    }
+
+    /// Takes the record that the log has at [`Writer::last_offset`] now. Without the saved record there, the log was cut since. Its offsets
+    /// then have other records, and none of them counts as saved.
+    pub(super) fn compare_last(&mut self, found: Option<&Record>) {
+        let is_there = self.last.as_ref().zip(found).is_some_and(|(last, found)| {
+            let found = marked(found, self.partition.partition, last.timestamp);
+            *last
+                == Record {
+                    offset: last.offset,
+                    ..found
+                }
+        });
+        if !is_there {
+            self.saved.1 = 0;
         }
     }
 
     /// Appends the records that the partition does not have yet. Returns when all in-sync replicas have them.
     pub(super) async fn write(&mut self, records: Vec<Record>) -> Result<(), RescueError> {
         let written = timeout(PATIENCE, self.try_to_write(records)).await;
-        written.unwrap_or_else(|_| {
-            Err(RescueError::Late {
-                partition: self.partition.clone(),
-                after: PATIENCE,
-            })
-        })
+        written.map_err(|_| self.late())?
+    }
+
+    fn late(&self) -> RescueError {
+        RescueError::Late {
+            partition: self.partition.clone(),
+            after: PATIENCE,
+        }
     }
 
     async fn try_to_write(&mut self, mut records: Vec<Record>) -> Result<(), RescueError> {
@@ -126,16 +154,19 @@ impl Writer {
 
     /// Reads the last record below `end`: its header has the old offset.
     async fn read_last(&mut self, end: i64) -> Result<(), ReadError> {
+        if end == self.saved.0 {
+            return Ok(());
+        }
         let options = ReadOptions::new(Lane::Compare, false);
         let range = end.saturating_sub(1).max(0)..end;
         let (cluster, partition) = (self.cluster.clone(), self.partition.clone());
         let mut reader = VisibleReader::new(cluster, partition, self.topic_id, range, options);
-        let mut next = 0;
-        while let Some(batch) = reader.next().await? {
-            if let Some(offset) = batch.records.last().and_then(old_offset) {
-                next = offset.saturating_add(1);
-            }
-        }
+        self.last = reader
+            .next()
+            .await?
+            .and_then(|mut batch| batch.records.pop());
+        let last = self.last.as_ref().and_then(old_offset);
+        let next = last.map_or(0, |offset| offset.saturating_add(1));
         self.saved = (end, next);
         Ok(())
     }

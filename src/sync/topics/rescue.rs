@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use tracing::info;
 
-use super::stage::{Stage, count};
+use super::stage::{Stage, at_destination, count};
 use super::step_error::{StepError, refused, unavailable};
 use crate::domain::append::AppendFailure;
 use crate::domain::error_chain::chain;
@@ -63,6 +63,8 @@ pub(super) async fn save_records(
     let saved = save(&rescue, which).await;
     rescue.close().await;
     match saved.map_err(in_words)? {
+        // An earlier round of a truncation has saved records.
+        0 if at_destination(stage, &rescue_topic).await?.is_some() => Ok(()),
         0 => remember(stage, topic, None).await,
         records => {
             info!(
