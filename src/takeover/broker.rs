@@ -1,8 +1,10 @@
 //! truemirror as a broker of the cluster: registered, fenced or not, alive by its heartbeats. Must not know partitions.
 
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use ring::digest::{SHA256, digest};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
@@ -65,17 +67,28 @@ pub(super) struct Registration<'a> {
     pub(super) id: BrokerId,
     /// Where the other brokers reach us.
     pub(super) address: Address,
+    /// The port that this process has opened.
+    pub(super) bind: SocketAddr,
     pub(super) surroundings: &'a Surroundings,
 }
 
 impl Registration<'_> {
+    /// The same id after a crash, so that the controllers accept us before the old session ends. No two living processes have it, because
+    /// only one of them can open the port.
+    fn incarnation(&self) -> Uuid {
+        let name = format!("{} {} {}", self.id, self.bind, self.address);
+        let hash = digest(&SHA256, name.as_bytes());
+        Uuid(hash.as_ref().first_chunk().copied().unwrap_or_default())
+    }
+
     /// Registers the broker. It begins fenced: no partition is led by it, and none is placed on it.
     pub(super) async fn register(
         self,
         mut controllers: Controllers,
         told: watch::Sender<Option<Beat>>,
     ) -> Result<Broker, Trouble> {
-        let directory = Uuid(rand::random());
+        let incarnation_id = self.incarnation();
+        let directory = incarnation_id;
         let Surroundings {
             cluster_id,
             listener,
@@ -90,7 +103,7 @@ impl Registration<'_> {
         let request = BrokerRegistrationRequest {
             broker_id: self.id,
             cluster_id: Arc::clone(cluster_id),
-            incarnation_id: Uuid(rand::random()),
+            incarnation_id,
             listeners: vec![Listener {
                 name: Arc::clone(&listener.name),
                 host: self.address.host,

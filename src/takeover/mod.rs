@@ -18,7 +18,7 @@ mod trouble;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::sync::watch;
+use tokio::sync::{Mutex, watch};
 use tokio_util::task::TaskTracker;
 use tracing::{info, warn};
 
@@ -62,6 +62,8 @@ pub struct Takeover {
     secured: Secured,
     client_id: Arc<str>,
     timeout: Duration,
+    /// Topics take turns, because there is one broker id. Each step of a turn has a deadline.
+    turn: Arc<Mutex<()>>,
 }
 
 impl Takeover {
@@ -78,6 +80,7 @@ impl Takeover {
             config: config.clone(),
             client_id: connection.client_id.as_str().into(),
             timeout: limit,
+            turn: Arc::default(),
         }
     }
 
@@ -108,6 +111,7 @@ impl Takeover {
     /// # Errors
     /// The first obstacle, with its remedy.
     pub async fn check(&self) -> Result<(), Trouble> {
+        let _turn = self.turn.lock().await;
         let surroundings = surroundings::look(&self.cluster, self.timeout).await?;
         self.check_controllers(&surroundings).await?;
         Admission::new(&self.config, &surroundings.listener).await?;
@@ -206,11 +210,13 @@ impl Takeover {
         }
     }
 
-    /// Removes the end of each of these logs. Stops at the first surprise: earlier logs are cut then, later ones are not.
+    /// Removes the end of each of these logs. Stops at the first surprise: earlier logs are cut then, later ones are not. Without logs it
+    /// only removes the registration that a killed process has left.
     ///
     /// # Errors
     /// The surprise. All partitions have their real brokers again, or [`Takeover::heal`] gives them back.
     pub async fn cut(&self, cuts: &[Cut]) -> Result<(), Trouble> {
+        let _turn = self.turn.lock().await;
         let surroundings = surroundings::look(&self.cluster, self.timeout).await?;
         self.check_controllers(&surroundings).await?;
         self.check_id().await?;
@@ -227,6 +233,7 @@ impl Takeover {
         let registration = Registration {
             id: self.id(),
             address: self.config.advertised.clone(),
+            bind: self.config.bind,
             surroundings: &surroundings,
         };
         let broker = registration.register(self.controllers(), told).await?;
@@ -237,7 +244,7 @@ impl Takeover {
         );
         let (first, rest) = cuts.split_at(cuts.len().min(1));
         let mut outcome = Ok(());
-        for together in std::iter::once(first).chain(rest.chunks(TOGETHER)) {
+        for together in first.chunks(1).chain(rest.chunks(TOGETHER)) {
             outcome = self.cut_together(together, &broker, &logs).await;
             if outcome.is_err() {
                 break;

@@ -142,7 +142,7 @@ impl Stage {
         let takeover = self.takeover()?;
         takeover.heal(std::slice::from_ref(topic)).await?;
         let mut partitions: Vec<i32> = (0..differing.partitions).collect();
-        for _ in 0..ROUNDS {
+        for round in 0..ROUNDS {
             let (mut cuts, mut own) = (Vec::new(), Vec::new());
             for partition in std::mem::take(&mut partitions) {
                 let tp = TopicPartition {
@@ -167,6 +167,12 @@ impl Stage {
                 });
             }
             if cuts.is_empty() {
+                // An earlier process has made the cuts. It may have died as a registered broker.
+                if round == 0
+                    && let Err(trouble) = takeover.cut(&[]).await
+                {
+                    warn!(%trouble, "truemirror may still be registered as a fenced broker");
+                }
                 info!(mirror = %self.mirror, %topic, "destination topic has no records that the source does not have");
                 return Ok(());
             }
