@@ -90,7 +90,8 @@ fn reversed(tables: &Table, name: &str) -> String {
     let mut mirror = found.clone().find(named).cloned().unwrap_or_default();
     let mut source = taken(&mut mirror, "source");
     let mut destination = taken(&mut tables, "destination");
-    // The id of a cluster belongs to its own side.
+    // The id and the controllers of a cluster belong to its own side.
+    destination.remove("takeover");
     source.remove("cluster_id");
     let mut new_source = Table::new();
     for key in ["bootstrap_servers", "security"] {
@@ -143,6 +144,7 @@ mod tests {
 bootstrap_servers = ["us-1:9092", "us-2:9092"]
 broker_id = 3
 client_id = "tm"
+takeover = { controllers = ["us-1:9093"], broker_id = 900, bind = "10.0.0.5:9095" }
 [destination.security]
 protocol = "SASL_SSL"
 username = "writer"
@@ -180,6 +182,7 @@ on_gap = "fail"
         let destination = &config.destination;
         assert_eq!(servers(&destination.bootstrap_servers), ["eu:9092"]);
         assert_eq!(destination.broker_id, None);
+        assert_eq!(destination.takeover, None);
         assert_eq!(destination.connection.client_id, "tm");
         assert_eq!(
             (config.group.id.as_str(), &config.group.member_id),
