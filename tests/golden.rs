@@ -786,6 +786,7 @@ fn describe_cluster_mirrors() {
                     without_offset: 1,
                 }],
                 groups_unknown: None,
+                long_poll_ms: -1,
             }],
             ..DescribeClusterMirrorsResponse::default()
         },

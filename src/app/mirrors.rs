@@ -326,7 +326,7 @@ impl Mirrors {
             destination_contact,
             destination: destination.clone(),
             jobs,
-            forecaster: Forecaster::new(context.clone(), copied_groups),
+            forecaster: Forecaster::new(context.clone(), copied_groups, mirror.fetch.max_wait),
         };
         let groups = mirror.groups.sync.then(LastRound::channel);
         let (last_round, last_rounds) = groups.unzip();

@@ -113,6 +113,10 @@ impl View {
                     .source_last_contact_seconds
                     .with_label_values(&labels)
                     .set(seconds(mirror.source_contact.view()));
+                metrics
+                    .stop_estimate_seconds
+                    .with_label_values(&labels)
+                    .set(mirror.forecaster.stop_time().silent.as_secs_f64());
             }
             let now = Arc::clone(&view.group.membership().borrow());
             let contact = view.group.lease().last_contact();
@@ -180,6 +184,9 @@ impl View {
                         MirrorStatus {
                             jobs: mirror.jobs.view(),
                             group_repeats: mirror.jobs.repeats(),
+                            stop_estimate_seconds: Some(
+                                mirror.forecaster.stop_time().silent.as_secs_f64(),
+                            ),
                             elsewhere: elsewhere(model, name, &shown.partitions),
                             ..shown
                         }

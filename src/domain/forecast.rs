@@ -4,7 +4,9 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::iter::Sum;
 use std::sync::Arc;
+use std::time::Duration;
 
+use super::silence::{REFUSED, SILENT};
 use super::types::{ProducerId, TopicPartition};
 
 /// The forecast for one mirror.
@@ -16,6 +18,33 @@ pub struct Forecast {
     pub partitions: BTreeMap<TopicPartition, Loss>,
     /// The consumer groups that would read records again, or why they are unknown.
     pub groups: Result<Vec<Repeat>, String>,
+    /// How long a broker of the source may hold back the answer to a fetch.
+    pub long_poll: Duration,
+}
+
+/// The estimated time from `stop` until all copies are writable, if the source is dead and the destination is healthy.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct StopTime {
+    /// If the hosts of the source refuse connections.
+    pub refused: Duration,
+    /// If the source says nothing.
+    pub silent: Duration,
+}
+
+impl StopTime {
+    /// The waits follow from the rules of a stop. The work is an allowance, not a measurement of this destination.
+    pub fn of(partitions: usize, long_poll: Duration) -> Self {
+        const WORK: Duration = Duration::from_secs(1);
+        const WORK_OF_PARTITION: Duration = Duration::from_micros(500);
+        // The stop gives up a silent source only at the end of a question.
+        const LAST_QUESTION: Duration = Duration::from_secs(2);
+        let work = WORK_OF_PARTITION.saturating_mul(u32::try_from(partitions).unwrap_or(u32::MAX));
+        let always = long_poll.saturating_add(WORK).saturating_add(work);
+        Self {
+            refused: always.saturating_add(REFUSED),
+            silent: always.saturating_add(SILENT).saturating_add(LAST_QUESTION),
+        }
+    }
 }
 
 /// The records of one partition that only the source has.

@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 /// A source whose brokers refuse connections is gone after this time.
-const REFUSED: Duration = Duration::from_millis(500);
+pub const REFUSED: Duration = Duration::from_millis(500);
 
 /// A source that says nothing is gone after this time. A busy source answers late, and its last records must not be lost.
-const SILENT: Duration = Duration::from_secs(10);
+pub const SILENT: Duration = Duration::from_secs(10);
 
 /// A living source has this long to name a leader for the partition, or to send its records.
 pub const RECORDS: Duration = Duration::from_secs(60);

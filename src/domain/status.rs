@@ -128,6 +128,8 @@ pub struct MirrorStatus {
     /// Records that consumer groups would have read again after a failover just before the last sync of their offsets, if this process
     /// syncs them.
     pub group_repeats: Option<i64>,
+    /// The estimated seconds of a stop of all topics while the source is silent.
+    pub stop_estimate_seconds: Option<f64>,
     /// The partitions that other processes have.
     pub elsewhere: Vec<RecordedPartition>,
 }

@@ -60,6 +60,7 @@ struct MirrorJson<'s> {
     topic_errors: Vec<TopicErrorJson<'s>>,
     jobs: Vec<JobJson<'s>>,
     group_repeated_records: Option<i64>,
+    stop_estimate_seconds: Option<f64>,
     held_topics: Vec<HeldTopicJson<'s>>,
     partitions: Vec<PartitionJson<'s>>,
     other_partitions: Vec<OtherPartitionJson<'s>>,
@@ -218,6 +219,7 @@ impl<'s> MirrorJson<'s> {
             topic_errors: mirror.topic_errors.iter().map(error).collect(),
             jobs: mirror.jobs.iter().map(JobJson::from).collect(),
             group_repeated_records: mirror.group_repeats,
+            stop_estimate_seconds: mirror.stop_estimate_seconds,
             held_topics: recorded
                 .into_iter()
                 .flat_map(|mirror| &mirror.held)

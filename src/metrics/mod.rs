@@ -63,6 +63,8 @@ pub struct Metrics {
     partitions: IntGaugeVec,
     /// `{mirror}`: seconds since the source last answered.
     pub source_last_contact_seconds: GaugeVec,
+    /// `{mirror}`: estimated seconds of a stop while the source is silent.
+    pub stop_estimate_seconds: GaugeVec,
     /// Seconds since the destination last answered.
     pub destination_last_contact_seconds: Gauge,
     /// `{mirror}`: answered Fetch requests.
@@ -192,6 +194,11 @@ impl Metrics {
             source_last_contact_seconds: add.gauges(
                 "truemirror_source_last_contact_seconds",
                 "Seconds since the source cluster last answered.",
+                &["mirror"],
+            )?,
+            stop_estimate_seconds: add.gauges(
+                "truemirror_stop_estimate_seconds",
+                "Estimated seconds from a stop of all topics until the copies are writable, if the source is silent.",
                 &["mirror"],
             )?,
             destination_last_contact_seconds: add.gauge(
@@ -456,6 +463,7 @@ impl Metrics {
         for gauges in [
             &self.lag_seconds,
             &self.source_last_contact_seconds,
+            &self.stop_estimate_seconds,
             &self.sync_round_seconds,
             &self.sync_last_success_timestamp_seconds,
             &self.open_transaction_seconds,

@@ -60,6 +60,7 @@ fn described(mirror_name: Arc<str>, forecast: Forecast) -> MirrorForecast {
             .collect(),
         groups: groups.into_iter().map(group).collect(),
         groups_unknown,
+        long_poll_ms: i64::try_from(forecast.long_poll.as_millis()).unwrap_or(i64::MAX),
     }
 }
 

@@ -15,7 +15,9 @@ use tracing::debug;
 use super::context::MirrorContext;
 use crate::config::NameFilter;
 use crate::domain::error_chain::chain;
-use crate::domain::forecast::{Batch, Count, Forecast, Loss, Open, Repeat, Tail, repeated};
+use crate::domain::forecast::{
+    Batch, Count, Forecast, Loss, Open, Repeat, StopTime, Tail, repeated,
+};
 use crate::domain::state::PartitionState;
 use crate::domain::types::{BrokerId, LeaderEpoch, TopicId, TopicPartition};
 use crate::kafka::cluster::{Cluster, Lane, Topics};
@@ -44,6 +46,7 @@ pub struct Forecaster {
     context: MirrorContext,
     /// The groups that are copied; `None` if groups are not copied.
     groups: Option<NameFilter>,
+    long_poll: Duration,
 }
 
 impl fmt::Debug for Forecaster {
@@ -62,9 +65,18 @@ struct Behind {
 }
 
 impl Forecaster {
-    /// `groups` selects the consumer groups whose offsets are copied.
-    pub fn new(context: MirrorContext, groups: Option<NameFilter>) -> Self {
-        Self { context, groups }
+    /// `groups` selects the consumer groups whose offsets are copied. `long_poll` is `mirror.fetch.max_wait`.
+    pub fn new(context: MirrorContext, groups: Option<NameFilter>, long_poll: Duration) -> Self {
+        Self {
+            context,
+            groups,
+            long_poll,
+        }
+    }
+
+    /// The estimated time of a stop of all topics. Asks no cluster.
+    pub fn stop_time(&self) -> StopTime {
+        StopTime::of(self.partitions().len(), self.long_poll)
     }
 
     /// Asks both clusters. Takes less than 30 s, also if a cluster is silent.
@@ -87,6 +99,7 @@ impl Forecaster {
         if let Some(reason) = silent {
             return Forecast {
                 at_ms,
+                long_poll: self.long_poll,
                 partitions: BTreeMap::new(),
                 groups: Err(reason),
             };
@@ -95,6 +108,7 @@ impl Forecaster {
         let (partitions, groups) = tokio::join!(self.losses(&copies), self.repeats(&copies));
         Forecast {
             at_ms,
+            long_poll: self.long_poll,
             partitions,
             groups,
         }

@@ -154,3 +154,54 @@ async fn the_forecast_is_the_number_of_records_that_a_dead_source_takes_along() 
     }
     assert_eq!(missing(source, destination, equal).await, 0);
 }
+
+/// For `tests/run full`: a stop waits long for a silent source.
+mod long {
+    use super::*;
+    use crate::support::status::{hold_to, partition};
+    use crate::support::steps::{stop_and_time, wait_mirroring};
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn status_and_metrics_have_the_figures_and_a_stop_takes_the_estimated_time() {
+        for (is_silent, estimate) in [(true, 14), (false, 2)] {
+            let turn = proxied_pair().await;
+            let (source, destination) = (turn.source, turn.destination);
+            let topic = unique("estimate");
+            source.create_topic(&topic, 20, 1, &[]).await;
+            let (from, to) = (source.direct_bootstrap(), destination.bootstrap());
+            let mut daemon = Daemon::start(&config(&from, &to, &[&topic], ""));
+            wait_mirroring(&mut [&mut daemon], 20).await;
+            let options = ProducerOptions::default().transactional(&topic);
+            let open = Producer::new(&from, &options).await;
+            open.begin().await;
+            open.produce(&topic, 0, &records(1, 3)).await;
+            let has_figures = |status: &serde_json::Value| {
+                let found = partition(status, &topic, 0).unwrap();
+                found["lag_records"] == 0
+                    && found["undecided_records"] == 3
+                    && found["open_transaction"].is_object()
+            };
+            let status = daemon.wait_until("figures", SOON, has_figures).await;
+            let seconds = daemon.metric("truemirror_stop_estimate_seconds", &[]).await;
+            assert_eq!(status["mirrors"][0]["stop_estimate_seconds"], seconds);
+            assert_eq!(seconds.round(), 14.0);
+            assert_eq!(
+                daemon.metric_sum("truemirror_undecided_records", &[]).await,
+                3.0
+            );
+            open.abort().await;
+            let printed = done(&mut daemon, &dry(&[])).await;
+            assert!(
+                printed.contains(&format!("about {estimate} s")),
+                "{printed}"
+            );
+            match is_silent {
+                true => source.pause(1),
+                false => source.kill(1),
+            }
+            let took = stop_and_time(&mut daemon, &topic, 20).await;
+            let what = format!("stop with an estimate of {estimate} s");
+            hold_to(Duration::from_secs(estimate), &what, took);
+        }
+    }
+}

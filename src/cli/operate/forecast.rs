@@ -11,7 +11,7 @@ use super::members::{Gathered, find, gather, refused};
 use super::server::{OperateError, Server, ServerArgs, duration};
 use super::show::{restored, state_of, table, time};
 use crate::cli::selection::Selection;
-use crate::domain::forecast::Count;
+use crate::domain::forecast::{Count, StopTime};
 use crate::domain::state::PartitionState;
 use crate::wire::mirror_rpc::{
     DescribeClusterMirrorsRequest, DescribedMirror, DescribedMirrorPartition, DescribedMirrorTopic,
@@ -43,6 +43,8 @@ impl LimitArgs {
 #[derive(Debug)]
 struct Row<'f> {
     topic: &'f DescribedMirrorTopic,
+    /// Its partitions that are not stopped.
+    partitions: usize,
     records: Count,
     /// `None` if unknown.
     lag: Option<Duration>,
@@ -127,6 +129,7 @@ fn rows<'f>(
             let opens = mirrored.iter().map(|(_, loss)| open(topic, (*loss)?));
             (!mirrored.is_empty()).then(|| Row {
                 topic,
+                partitions: mirrored.len(),
                 records: mirrored.iter().map(|(_, loss)| count(*loss)).sum(),
                 lag: lags.collect::<Option<Vec<_>>>().map(longest),
                 open: opens.collect::<Option<Vec<_>>>().map(|all| all.concat()),
@@ -231,11 +234,22 @@ impl Losses<'_> {
         );
         lines.extend(self.groups());
         lines.extend(self.changes());
-        lines.push(
-            "time until the copies are writable: unknown; truemirror drill measures it".to_owned(),
-        );
+        lines.push(format!(
+            "time until the copies are writable: {}; truemirror drill measures a failover",
+            or_unknown(self.stop_time())
+        ));
         lines.push(String::new());
         lines.join("\n")
+    }
+
+    fn stop_time(&self) -> Option<String> {
+        let partitions = self.rows.iter().map(|row| row.partitions).sum();
+        let estimate = StopTime::of(partitions, time(self.forecast?.long_poll_ms)?);
+        Some(format!(
+            "about {:.0} s if the source refuses connections, about {:.0} s if it is silent (estimate)",
+            estimate.refused.as_secs_f64(),
+            estimate.silent.as_secs_f64()
+        ))
     }
 
     /// The configs and ACLs that a failover changes. Topics with the same changes share a line.
@@ -372,6 +386,7 @@ mod tests {
                 records: 12,
                 without_offset: 2,
             }],
+            long_poll_ms: 500,
             ..MirrorForecast::default()
         }
     }
@@ -391,6 +406,7 @@ mod tests {
         for line in [
             "orders 12 60.0 1",
             "quiet 0 0.0 0",
+            "time until the copies are writable: about 2 s if the source refuses connections, about 14 s if it is silent (estimate); truemirror drill measures a failover",
             "total 12 60.0 1",
             "orders, partition 0: producer id 9 has a transaction open from offset 40, 3 records; a failover drops it",
             "group billing reads 12 records again; auto.offset.reset decides in 2 partitions, because its offsets are not copied yet",

@@ -271,6 +271,10 @@ wire_struct! {
         /// Why the groups are not known, or null if they are.
         groups_unknown: Option<Arc<str>> [0..],
     }
+    tagged {
+        /// `mirror.fetch.max_wait` in milliseconds, or -1. A stop waits so much longer for a dead source.
+        0 => long_poll_ms: i64 [0..] = -1,
+    }
 }
 
 wire_struct! {
