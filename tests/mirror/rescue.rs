@@ -34,7 +34,11 @@ pub(crate) async fn rescue_topics(cluster: &KafkaCluster, topic: &str) -> Vec<St
 }
 
 /// The records that the first cluster shows and the second does not.
-async fn only_at(one: &KafkaCluster, other: &KafkaCluster, topic: &str) -> BTreeSet<String> {
+pub(crate) async fn only_at(
+    one: &KafkaCluster,
+    other: &KafkaCluster,
+    topic: &str,
+) -> BTreeSet<String> {
     let other = read_all(&other.direct_bootstrap(), topic, "read_committed").await;
     let other: BTreeSet<String> = other.into_iter().collect();
     let one = read_all(&one.direct_bootstrap(), topic, "read_committed").await;

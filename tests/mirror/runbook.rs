@@ -62,7 +62,7 @@ impl Shell<'_> {
         self.run(&server, line).await
     }
 
-    async fn run(&self, server: &str, line: &str) -> Result<String, String> {
+    fn command(&self, server: &str, line: &str) -> tokio::process::Command {
         let path = format!(
             "{}:{}",
             self.directory.display(),
@@ -76,7 +76,13 @@ impl Shell<'_> {
             .env("TRUEMIRROR_SERVER", server)
             .env("SOURCE", &self.source)
             .env("DESTINATION", &self.destination)
-            .env_remove("RUST_LOG");
+            .env_remove("RUST_LOG")
+            .kill_on_drop(true);
+        command
+    }
+
+    async fn run(&self, server: &str, line: &str) -> Result<String, String> {
+        let mut command = self.command(server, line);
         let output = tokio::time::timeout(SOON, command.output()).await;
         let output = output.expect("a command ends").unwrap();
         let printed = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
@@ -254,5 +260,90 @@ async fn its_commands_move_fail_over_go_back_and_undo_what_is_held() {
     assert!(end_of(destination, TOPIC).await > 100);
     for cluster in [source, destination] {
         cluster.delete_topic(TOPIC).await;
+    }
+}
+
+/// For `tests/run full`: the file of the runbook uses the default state topic, so the test needs clusters of its own.
+mod long {
+    use super::*;
+    use crate::rescue::{only_at, rescue_topics, restored};
+    use crate::support::daemon::state_topic;
+    use crate::support::kafka::ClusterOptions;
+    use crate::support::process::free_port;
+
+    const HEADING: &str = "Failback by truncation";
+
+    /// The file of the runbook with the addresses of this machine.
+    fn file(old: &KafkaCluster, new: &KafkaCluster, server: &str) -> String {
+        let text = include_str!("../../docs/runbook.md");
+        let (_, text) = text.split_once(&format!("## {HEADING}")).unwrap();
+        let (_, text) = text.split_once("```toml\n").unwrap();
+        let mut text = text.split_once("```").unwrap().0.to_owned();
+        for (example, address) in [
+            ("kafka.eu.example.org:9092", old.bootstrap()),
+            ("kafka.us.example.org:9092", new.bootstrap()),
+            ("controller.eu.example.org:9093", old.controller()),
+            ("10.0.0.5:9095", format!("127.0.0.1:{}", free_port())),
+        ] {
+            assert!(text.contains(example), "{text}");
+            text = text.replace(example, &address);
+        }
+        format!("{text}[listener]\nbind = {server:?}\n[http]\nbind = \"127.0.0.1:0\"\n")
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn its_commands_go_back_by_truncation() {
+        let runbook = Runbook::of_docs();
+        let start = |name| KafkaCluster::start(ClusterOptions::new(name));
+        let (old, new) = &tokio::join!(start("runbook-eu"), start("runbook-us"));
+        let directory = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
+        let directory = directory.path();
+        let program = env!("CARGO_BIN_EXE_truemirror");
+        std::os::unix::fs::symlink(program, directory.join("truemirror")).unwrap();
+        let shell = Shell {
+            directory,
+            source: old.bootstrap(),
+            destination: new.bootstrap(),
+        };
+        old.create_topic(TOPIC, 1, 1, &[]).await;
+        produce(old, TOPIC, 0, &records(1, 100)).await;
+        let text = config(&shell.source, &shell.destination, &[TOPIC], "")
+            .replace("\"test\"", "\"eu-to-us\"")
+            .replace(&state_topic(&[TOPIC]), "__mirror_state")
+            .replace("partitions = 4\n", "");
+        let mut forth = Daemon::start(&text);
+        arrives(old, new, &[TOPIC]).await;
+        for line in runbook.commands("Failover: the source is down") {
+            shell.try_line(&mut forth, line).await.unwrap();
+        }
+        wait_in(&mut forth, TOPIC, 0, "STOPPED").await;
+        produce(old, TOPIC, 0, &records(2, 5)).await;
+        produce(new, TOPIC, 0, &records(3, 10)).await;
+        let doomed = Vec::from_iter(only_at(old, new, TOPIC).await);
+
+        let server = format!("127.0.0.1:{}", free_port());
+        std::fs::write(directory.join("us-to-eu.toml"), file(old, new, &server)).unwrap();
+        let [check, plan, run, describe, verify] = runbook.commands(HEADING) else {
+            panic!("{:#?}", runbook.commands(HEADING));
+        };
+        let prints = async |line: &str, all: &[&str]| {
+            let printed = shell.run(&server, line).await?;
+            let has_all = all.iter().all(|words| printed.contains(words));
+            has_all.then_some(()).ok_or(printed)
+        };
+        prints(check, &["can join the brokers"]).await.unwrap();
+        prints(plan, &["removes 5 records from offset 100"])
+            .await
+            .unwrap();
+        let _back = shell
+            .command(&server, &format!("exec {run}"))
+            .spawn()
+            .unwrap();
+        let words = ["1 MIRRORING", "lag 0 records", "orders.diverged."];
+        poll_until(describe, SOON, async || prints(describe, &words).await).await;
+        prints(verify, &["all equal"]).await.unwrap();
+        arrives(new, old, &[TOPIC]).await;
+        let rescued = rescue_topics(old, TOPIC).await;
+        assert_eq!(restored(old, &rescued[0]).await, doomed);
     }
 }
