@@ -129,13 +129,15 @@ pub(super) async fn recreate(
                 sleep(DRAIN).await;
                 let source = at_source(stage, topic, source_topic_id).await?;
                 let known = known(topic_id, &source);
-                match lasting(stage.truncate(topic, &known).await)? {
-                    None => begin_anew(stage, topic, &partitions, topic_id).await?,
-                    Some(reason) => {
-                        give_up(stage, topic, &partitions, topic_id, &reason).await?;
-                    }
+                let obstacle = lasting(stage.truncate(topic, &known).await)?;
+                if obstacle.is_none() {
+                    begin_anew(stage, topic, &partitions, topic_id).await?;
                 }
                 mark(topic_id, false).await?;
+                // Under the mark, the owners would replace the reason and begin again.
+                if let Some(reason) = obstacle {
+                    give_up(stage, topic, &partitions, topic_id, &reason).await?;
+                }
                 return Ok(None);
             }
             Next::Create => {
