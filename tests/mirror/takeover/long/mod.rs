@@ -1,0 +1,105 @@
+//! For `tests/run full`: takeovers with clusters of their own, compacted topics, and processes that die.
+
+mod compacted;
+mod kills;
+mod pauses;
+mod secured;
+
+use super::*;
+use crate::support::poll_until;
+use crate::support::producer::{Load, every_partition};
+use crate::support::status::scaled;
+use crate::support::steps::{stop_and_time, wait_mirroring};
+
+const SOON: Duration = Duration::from_secs(90);
+
+#[tokio::test(flavor = "multi_thread")]
+async fn brokers_that_cannot_cordon_directories_do_it_too() {
+    let options = KafkaOptions {
+        kafka_version: "4.0.0".into(),
+        ..KafkaOptions::three_brokers("takeover-old")
+    };
+    cut_some(&KafkaCluster::start(options).await).await;
+}
+
+/// The old source has records that nobody has mirrored, and the new one has others.
+#[tokio::test(flavor = "multi_thread")]
+async fn the_way_back_after_a_failover_copies_only_the_difference() {
+    let turn = three_sources().await;
+    let (old, new) = (turn.source, turn.destination);
+    let topic = unique("way-back");
+    old.create_topic(&topic, 3, 3, &[]).await;
+    let options = ProducerOptions::default().batches_of(50);
+    let producer = Producer::new(&old.direct_bootstrap(), &options).await;
+    for partition in 0..3 {
+        let seed = partition as u64;
+        producer
+            .produce(&topic, partition, &records(seed, 3_000))
+            .await;
+    }
+    let forth = daemon_config(&old.bootstrap(), &new.bootstrap(), &[&topic], "");
+    let mut forth = Daemon::start(&forth);
+    arrives(old, new, &[&topic]).await;
+    forth.kill();
+    // Partition 2 has the same records on both sides.
+    for (partition, count) in [(0, 70), (1, 7)] {
+        producer
+            .produce(&topic, partition, &records(10, count))
+            .await;
+    }
+    let first: Vec<_> = batches(old, &topic, 0).await;
+    for broker in old.broker_ids() {
+        old.kill(broker);
+    }
+    forth.start_again();
+    done(
+        &mut forth,
+        &["stop", "--mirror", "test", "--topics", &topic, "--yes"],
+    )
+    .await;
+    for partition in 0..3 {
+        wait_in(&mut forth, &topic, partition, "STOPPED").await;
+        let count = if partition == 0 { 20 } else { 200 };
+        produce(new, &topic, partition, &records(20, count)).await;
+    }
+    old.start_all();
+    old.wait_unfenced().await;
+    old.wait_in_sync(&topic).await;
+
+    let text = truncating(new, old, &[&topic]);
+    let plan = planned(&text).await;
+    let existing = plan.iter().filter(|row| row["what"] == "existing topic");
+    let words: Vec<_> = existing
+        .map(|row| row["remark"].as_str().unwrap())
+        .collect();
+    assert_eq!(words.len(), 2, "{plan:#?}");
+    assert!(words[0].contains("partition 0: run removes 70 records from offset 3000 to 3069"));
+    assert!(words[1].contains("partition 1: run removes 7 records from offset 3000 to 3006"));
+
+    let mut back = Daemon::start(&text);
+    for partition in 0..3 {
+        wait_in(&mut back, &topic, partition, "MIRRORING").await;
+    }
+    arrives(new, old, &[&topic]).await;
+    let ends = all_ends(old, &topic).await;
+    for (partition, end) in ends {
+        assert_replicas_end_at(old, &topic, partition, end).await;
+    }
+    // The batches from before are the old ones, with their producer and their leader epoch.
+    let found = batches(old, &topic, 0).await;
+    let kept = first.iter().filter(|batch| batch.last_offset < 3_000);
+    for (kept, found) in kept.zip(&found) {
+        assert_eq!(format!("{kept:?}"), format!("{found:?}"));
+    }
+    eprintln!("{:#?}", back.log_lines_with(&["partitions given back"]));
+    let cuts = back.log_lines_with(&[
+        "WARN",
+        "removes the records that only the destination has",
+        "from_offset",
+    ]);
+    assert_eq!(cuts.len(), 2, "{cuts:#?}");
+    let rescued = rescue_topics(old, &topic).await;
+    assert_eq!(rescued.len(), 1, "{rescued:?}");
+    assert_eq!(restored(old, &rescued[0]).await.len(), 77);
+    assert_eq!(back.log_lines_with(&["ERROR"]), [""; 0]);
+}

@@ -1,0 +1,99 @@
+//! Brokers that use TLS or a login among themselves fetch from truemirror.
+
+use super::*;
+use crate::support::security::{Authority, PASSWORD, secret_file, with_mutual_tls, with_sasl};
+use crate::support::status::wait_failed;
+use crate::support::steps::{end_of, reconfigure};
+
+/// One broker whose listener for brokers is secured. It is the follower while truemirror leads.
+async fn broker(protocol: &str, mechanism: &str, authority: &Authority) -> KafkaCluster {
+    let module = match mechanism {
+        "PLAIN" => "plain.PlainLoginModule",
+        _ => "scram.ScramLoginModule",
+    };
+    let login = format!(
+        "org.apache.kafka.common.security.{module} required username=\"mirror\" password=\"{PASSWORD}\";"
+    );
+    let key = format!(
+        "listener.name.client.{}.sasl.jaas.config",
+        mechanism.to_lowercase()
+    );
+    let options = KafkaOptions {
+        client_protocol: protocol.into(),
+        ..KafkaOptions::new("takeover-secured")
+    };
+    let identity = authority.issue("broker", &["127.0.0.1"]);
+    let options = with_sasl(with_mutual_tls(options, &identity, authority))
+        .with("inter.broker.listener.name", "CLIENT")
+        .with("sasl.mechanism.inter.broker.protocol", mechanism)
+        .with(&key, &login);
+    KafkaCluster::start(options).await
+}
+
+/// A wrong certificate or password removes nothing and gives a reason. The right one cuts the log.
+async fn cut_behind(protocol: &str, mechanism: &str, remedy: &str) {
+    let (source, _) = shared_pair().await;
+    let authority = Authority::new("brokers");
+    let brokers = &broker(protocol, mechanism, &authority).await;
+    let topic = unique("cut-secured");
+    for (cluster, seed, count) in [(source, 1, 20), (brokers, 2, 5)] {
+        cluster.create_topic(&topic, 1, 1, &[]).await;
+        produce(cluster, &topic, 0, &records(seed, count)).await;
+    }
+    let tables = |host, password| {
+        let identity = authority.issue("truemirror", &[host]);
+        format!(
+            "[destination.takeover.tls]\ncert_file = {:?}\nkey_file = {:?}\nclient_ca_file = {:?}\n\
+             [destination.takeover.sasl]\nusername = \"mirror\"\npassword_file = {:?}\n",
+            identity.cert_file,
+            identity.key_file,
+            authority.ca_file(),
+            secret_file(authority.directory(), password),
+        )
+    };
+    let wrong = match protocol {
+        "SSL" => tables("another.example.org", PASSWORD),
+        _ => tables("127.0.0.1", "another"),
+    };
+    let text = truncating(source, brokers, &[&topic])
+        .replace(&brokers.bootstrap(), &brokers.direct_bootstrap());
+    let end = end_of(brokers, &topic).await;
+    let mut daemon = Daemon::start(&format!("{text}{wrong}"));
+    wait_failed(&mut daemon, &topic, 0, &[remedy], SOON).await;
+    assert_eq!(end_of(brokers, &topic).await, end);
+    daemon.kill();
+    reconfigure(&daemon, &wrong, &tables("127.0.0.1", PASSWORD));
+    daemon.start_again();
+    wait_in(&mut daemon, &topic, 0, "FAILED").await;
+    done(
+        &mut daemon,
+        &["recover", "--mirror", "test", "--topics", &topic],
+    )
+    .await;
+    arrives(source, brokers, &[&topic]).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn with_certificates() {
+    cut_behind("SSL", "PLAIN", "correct [destination.takeover.tls]").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn with_tls_and_scram() {
+    cut_behind(
+        "SASL_SSL",
+        "SCRAM-SHA-512",
+        "correct [destination.takeover.sasl]",
+    )
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn with_a_plain_login() {
+    cut_behind(
+        "SASL_PLAINTEXT",
+        "PLAIN",
+        "correct [destination.takeover.sasl]",
+    )
+    .await;
+}
