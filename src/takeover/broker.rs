@@ -213,8 +213,8 @@ impl Heart {
             let request = BrokerHeartbeatRequest {
                 broker_id: self.id,
                 broker_epoch: self.epoch,
-                // The epoch is the offset of our registration: we are up to date from there on.
-                current_metadata_offset: self.epoch,
+                // We need no metadata log. The controller unfences only beyond our last registration, which can be later than the epoch.
+                current_metadata_offset: i64::MAX,
                 want_fence: wants_fence,
                 // An unfenced broker without this would get its share of all new partitions.
                 cordoned_log_dirs: self.directory.map(|directory| match wants_fence {
