@@ -2,6 +2,7 @@
 
 mod compacted;
 mod kills;
+mod large;
 mod pauses;
 mod secured;
 
