@@ -109,6 +109,8 @@ table::table! {
         "Number of partitions in each state.", &["mirror", "state"];
     pub source_last_contact_seconds: GaugeVec = "truemirror_source_last_contact_seconds",
         "Seconds since the source cluster last answered.", &["mirror"];
+    pub stop_estimate_seconds: GaugeVec = "truemirror_stop_estimate_seconds",
+        "Estimated seconds from a stop of all topics until the copies are writable, if the source is silent.", &["mirror"];
     pub destination_last_contact_seconds: Gauge = "truemirror_destination_last_contact_seconds",
         "Seconds since the destination cluster last answered.", &[];
     pub fetch_requests: IntCounterVec = "truemirror_fetch_requests_total",

@@ -14,14 +14,16 @@ use std::time::Duration;
 use futures::{StreamExt, TryStreamExt, stream};
 use tokio::sync::OnceCell;
 
-use self::difference::{Cursor, Ends, Sides};
+use self::difference::{Ends, Sides};
 use self::writer::Writer;
 use crate::domain::append::AppendFailure;
 use crate::domain::types::{TopicId, TopicPartition};
 use crate::kafka::admin::{AdminError, NewTopic, create_topic};
 use crate::kafka::cluster::{Cluster, ClusterError, Topics};
 use crate::kafka::connect::BadAddress;
+use crate::kafka::cursor::Cursor;
 use crate::kafka::visible::ReadError;
+use crate::kafka::words::same;
 use crate::wire::encode::EncodeError;
 use crate::wire::error_code::ErrorCode;
 use crate::wire::records::Record;
@@ -241,14 +243,15 @@ impl Rescue {
         for reader in readers {
             let mut here = Cursor::new(reader);
             while let Some(record) = here.next().await? {
-                if there.has(&record).await? {
+                let theirs = there.at(record.offset).await?;
+                if theirs.is_some_and(|theirs| same(&theirs, &record)) {
                     continue;
                 }
                 found = found.saturating_add(1);
                 let size = size_of(&record);
                 if !batch.is_empty() && bytes.saturating_add(size) > BATCH_BYTES {
                     let full = std::mem::take(&mut batch);
-                    self.write(&mut writer, partition, full).await?;
+                    self.write(&mut writer, partition, ends, full).await?;
                     bytes = 0;
                 }
                 bytes = bytes.saturating_add(size);
@@ -256,7 +259,7 @@ impl Rescue {
             }
         }
         if !batch.is_empty() {
-            self.write(&mut writer, partition, batch).await?;
+            self.write(&mut writer, partition, ends, batch).await?;
         }
         Ok(found)
     }
@@ -265,13 +268,14 @@ impl Rescue {
         &self,
         writer: &mut Option<Writer>,
         partition: &TopicPartition,
+        ends: &Ends,
         records: Vec<Record>,
     ) -> Result<(), RescueError> {
         let writer = match writer {
             Some(writer) => writer,
             None => {
                 let topic_id = *self.created.get_or_try_init(|| self.create()).await?;
-                writer.insert(Writer::new(
+                let writer = writer.insert(Writer::new(
                     self.writing.clone(),
                     TopicPartition {
                         topic: Arc::clone(&self.parts.rescue_topic),
@@ -280,7 +284,12 @@ impl Rescue {
                     topic_id,
                     self.parts.request_timeout,
                     self.parts.wall_clock_ms,
-                ))
+                ));
+                if let Some(offset) = writer.last_offset().await? {
+                    let found = self.sides.record_at(partition, ends, offset).await?;
+                    writer.compare_last(found.as_ref());
+                }
+                writer
             }
         };
         writer.write(records).await

@@ -4,11 +4,13 @@
 //! [`domain::takeover`](crate::domain::takeover) decides each step from what the cluster shows. So a process that was killed leaves nothing
 //! behind that [`Takeover::heal`] cannot give back, and nothing has to be remembered.
 
+mod admission;
 mod broker;
 mod controllers;
 mod followers;
 mod following;
 mod group;
+mod peer;
 mod replicas;
 mod surroundings;
 mod trouble;
@@ -16,10 +18,11 @@ mod trouble;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::sync::watch;
+use tokio::sync::{Mutex, watch};
 use tokio_util::task::TaskTracker;
 use tracing::{info, warn};
 
+use self::admission::Admission;
 use self::broker::{Broker, Registration};
 use self::controllers::Controllers;
 use self::followers::{Logs, Port};
@@ -28,7 +31,6 @@ use self::replicas::Replicas;
 use self::surroundings::Surroundings;
 pub use self::trouble::Trouble;
 use crate::config;
-use crate::domain::address::Address;
 use crate::domain::types::{BrokerId, TopicId, TopicPartition};
 use crate::kafka::cluster::{Cluster, Topics};
 use crate::kafka::dial::Secured;
@@ -60,6 +62,8 @@ pub struct Takeover {
     secured: Secured,
     client_id: Arc<str>,
     timeout: Duration,
+    /// Topics take turns, because there is one broker id. Each step of a turn has a deadline.
+    turn: Arc<Mutex<()>>,
 }
 
 impl Takeover {
@@ -76,6 +80,7 @@ impl Takeover {
             config: config.clone(),
             client_id: connection.client_id.as_str().into(),
             timeout: limit,
+            turn: Arc::default(),
         }
     }
 
@@ -106,8 +111,10 @@ impl Takeover {
     /// # Errors
     /// The first obstacle, with its remedy.
     pub async fn check(&self) -> Result<(), Trouble> {
+        let _turn = self.turn.lock().await;
         let surroundings = surroundings::look(&self.cluster, self.timeout).await?;
         self.check_controllers(&surroundings).await?;
+        Admission::new(&self.config, &surroundings.listener).await?;
         // Empty requests need the same rights.
         self.replicas().pending(std::iter::empty()).await?;
         self.replicas().assign(Vec::new()).await?;
@@ -139,13 +146,6 @@ impl Takeover {
             return Err(Trouble::Refused(format!(
                 "clients and brokers use the same listener {}, and clusters before Kafka 4.3 would create partitions of new topics on \
                  truemirror: give the brokers a listener of their own (inter.broker.listener.name)",
-                listener.name
-            )));
-        }
-        if listener.protocol != 0 {
-            return Err(Trouble::Refused(format!(
-                "the brokers use TLS or a login among themselves (listener {}): truemirror can only join brokers with the protocol \
-                 PLAINTEXT",
                 listener.name
             )));
         }
@@ -210,11 +210,13 @@ impl Takeover {
         }
     }
 
-    /// Removes the end of each of these logs. Stops at the first surprise: earlier logs are cut then, later ones are not.
+    /// Removes the end of each of these logs. Stops at the first surprise: earlier logs are cut then, later ones are not. Without logs it
+    /// only removes the registration that a killed process has left.
     ///
     /// # Errors
     /// The surprise. All partitions have their real brokers again, or [`Takeover::heal`] gives them back.
     pub async fn cut(&self, cuts: &[Cut]) -> Result<(), Trouble> {
+        let _turn = self.turn.lock().await;
         let surroundings = surroundings::look(&self.cluster, self.timeout).await?;
         self.check_controllers(&surroundings).await?;
         self.check_id().await?;
@@ -226,14 +228,12 @@ impl Takeover {
         }
         let (told, beats) = watch::channel(None);
         let logs = Arc::new(Logs::new(beats));
-        let bind = self.config.bind;
-        let _port = Port::open(bind, Arc::clone(&logs)).await?;
+        let admission = Arc::new(Admission::new(&self.config, &surroundings.listener).await?);
+        let _port = Port::open(self.config.bind, Arc::clone(&admission), Arc::clone(&logs)).await?;
         let registration = Registration {
             id: self.id(),
-            address: Address {
-                host: bind.ip().to_string().into(),
-                port: bind.port(),
-            },
+            address: self.config.advertised.clone(),
+            bind: self.config.bind,
             surroundings: &surroundings,
         };
         let broker = registration.register(self.controllers(), told).await?;
@@ -244,7 +244,7 @@ impl Takeover {
         );
         let (first, rest) = cuts.split_at(cuts.len().min(1));
         let mut outcome = Ok(());
-        for together in std::iter::once(first).chain(rest.chunks(TOGETHER)) {
+        for together in first.chunks(1).chain(rest.chunks(TOGETHER)) {
             outcome = self.cut_together(together, &broker, &logs).await;
             if outcome.is_err() {
                 break;
@@ -259,7 +259,7 @@ impl Takeover {
         if let Err(trouble) = left {
             warn!(broker = self.id().0, %trouble, "truemirror stays registered as a fenced broker");
         }
-        outcome
+        outcome.map_err(|trouble| admission.obstacle().unwrap_or(trouble))
     }
 
     /// Moves partitions away that the controllers have placed on us while we were not fenced: those of topics that somebody created then.

@@ -73,10 +73,8 @@ pub(super) async fn recreate(
                 let reason = reason_of(&partitions, partition);
                 let truncates = stage.on_divergence == OnDivergence::Truncate;
                 let obstacle = if truncates {
-                    let differing = differing(&partitions, topic_id);
-                    let indexes: Vec<i32> = differing.map(|(index, _)| *index).collect();
                     let known = known(topic_id, &source);
-                    lasting(stage.foresee_truncation(topic, &known, &indexes).await)?
+                    lasting(stage.foresee_truncation(topic, &known, partition).await)?
                 } else {
                     hindrance(stage, topic, &source).await?
                 };
@@ -131,13 +129,15 @@ pub(super) async fn recreate(
                 sleep(DRAIN).await;
                 let source = at_source(stage, topic, source_topic_id).await?;
                 let known = known(topic_id, &source);
-                match lasting(stage.truncate(topic, &known).await)? {
-                    None => begin_anew(stage, topic, &partitions, topic_id).await?,
-                    Some(reason) => {
-                        give_up(stage, topic, &partitions, topic_id, &reason).await?;
-                    }
+                let obstacle = lasting(stage.truncate(topic, &known).await)?;
+                if obstacle.is_none() {
+                    begin_anew(stage, topic, &partitions, topic_id).await?;
                 }
                 mark(topic_id, false).await?;
+                // Under the mark, the owners would replace the reason and begin again.
+                if let Some(reason) = obstacle {
+                    give_up(stage, topic, &partitions, topic_id, &reason).await?;
+                }
                 return Ok(None);
             }
             Next::Create => {
