@@ -26,7 +26,7 @@ groups:
             A failover now would lose the records of that time. If the source does not answer, TruemirrorSourceSilent fires as well.
             Otherwise look at truemirror_lag_records. If it falls, the copy catches up. If it stays, look for fetch errors, append errors
             and throttling (truemirror_fetch_errors_total, truemirror_append_errors_total, truemirror_throttle_seconds_total). If it
-            grows, raise limits.memory, mirror.fetch.max_bytes or mirror.fetch.fetchers_per_broker, or start more processes.
+            grows, read the reason in truemirror describe, raise limits.memory, or start more processes.
 
       # Brokers allow 15 minutes by default (transaction.max.timeout.ms): an older transaction can hang for good. The lag does not count
       # undecided records.

@@ -135,7 +135,7 @@ def idle(options, directory):
     pair.expect_equal("idle-.*")
     say(f"{'':<28}% of a core: truemirror  source  destination    MiB")
     readers = [("idle", None, 10), ("scraped every 15 s", "/metrics", 15),
-               ("status page open", "/api/v1/status", min(30, max(2, count / 500)))]
+               ("status page open", "/api/v1/status", min(20, max(2, count / 500)))]
     for label, path, pause in readers:
         def cpu():
             return cpu_seconds(process.pid), pair.source.cpu(), pair.destination.cpu()

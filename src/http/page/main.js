@@ -120,7 +120,7 @@ async function poll() {
   }
   render();
   // A slow line or a large cluster is asked less often. Nobody looks at a hidden page.
-  const pause = Math.min(20000, Math.max(2000, 10 * (performance.now() - begun)));
+  const pause = Math.min(20000, Math.max(2000, 2 * partitions.length, 10 * (performance.now() - begun)));
   clearTimeout(timer);
   if (!document.hidden && at("login").hidden) timer = setTimeout(poll, pause);
 }
