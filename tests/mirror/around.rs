@@ -15,7 +15,7 @@ use crate::support::groups::{commit, committed, coordinator};
 use crate::support::kafka::{ConfigOf, KafkaCluster, shared_pair, unique};
 use crate::support::operate::{check, done, planned};
 use crate::support::producer::records;
-use crate::support::steps::{arrives, end_of, produce, start, wait_in};
+use crate::support::steps::{arrives, end_of, produce, start, wait_config, wait_in};
 use crate::support::{client, poll_until};
 
 const SOON: Duration = Duration::from_secs(60);
@@ -26,17 +26,6 @@ async fn delete_group(cluster: &KafkaCluster, group: &str) {
     let broker = cluster.internal_address(coordinator(cluster, group).await);
     let answer = client::call(broker, 2, &request, SOON).await.unwrap();
     assert_eq!(answer.results[0].error_code, 0, "{answer:?}");
-}
-
-async fn wait_config(cluster: &KafkaCluster, topic: &str, key: &str, wanted: &str) {
-    poll_until("the config is in force", SOON, async || {
-        let of = ConfigOf::Topic(topic.to_owned());
-        let found = cluster.describe_config(&of).await.remove(key);
-        (found.as_deref() == Some(wanted))
-            .then_some(())
-            .ok_or_else(|| format!("{key}={found:?}"))
-    })
-    .await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -18,14 +18,14 @@ use super::acls::{
 use super::runbook::Runbook;
 use crate::state_records::{make_state_topic, partition_key, state_record};
 use crate::support::daemon::{Daemon, config, state_topic};
-use crate::support::kafka::{ConfigOf, KafkaCluster, shared_pair, unique};
+use crate::support::kafka::{KafkaCluster, shared_pair, unique};
 use crate::support::operate::{check, delete_when_restored, described, done, offline};
 use crate::support::poll_until;
 use crate::support::process::{free_port, signal};
 use crate::support::producer::{Producer, ProducerOptions, records};
 use crate::support::security::{PASSWORD, secret_file};
 use crate::support::status::{scaled, seed, wait_mirrored, wait_rounds};
-use crate::support::steps::{arrives, produce, reconfigure, wait_in};
+use crate::support::steps::{arrives, produce, reconfigure, wait_config, wait_in};
 
 const SOON: Duration = Duration::from_secs(60);
 
@@ -463,9 +463,7 @@ async fn what_was_stopped_before_a_crash_is_given_back_without_its_source_or_an_
     let text = config(&dead, &destination.direct_bootstrap(), &[&topic], "");
     let mut daemon = Daemon::start(&text.replace("partitions = 4", "partitions = 1"));
     wait_in(&mut daemon, &topic, 0, "STOPPED").await;
-    let of = ConfigOf::Topic(topic.clone());
-    let configs = destination.describe_config(&of).await;
-    assert_eq!(configs["retention.ms"], "86400000");
+    wait_config(destination, &topic, "retention.ms", "86400000").await;
     let said = daemon.log_lines_with(&["WARN", "no authorizer any more", &topic]);
     assert_eq!(said.len(), 1, "{:#?}", daemon.log());
 }

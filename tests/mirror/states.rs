@@ -12,10 +12,14 @@ use crate::support::kafka::{ConfigOf, KafkaCluster, shared_pair, unique};
 use crate::support::operate::{
     STOPPED_TOPIC, delete_when_restored, described, done, operate, planned, refused, text,
 };
+use crate::support::pairs::proxied_pair;
 use crate::support::poll_until;
 use crate::support::producer::{Load, records};
+use crate::support::proxy::Mode;
 use crate::support::status::{is_in, partition, reason, wait_failed, wait_mirrored};
-use crate::support::steps::{end, end_of, produce, reconfigure, restart, start, wait_in};
+use crate::support::steps::{
+    arrives, end, end_of, produce, reconfigure, restart, start, wait_config, wait_in,
+};
 use serde_json::Value;
 use tokio::time::Instant;
 use truemirror::domain::route::of_mirror;
@@ -426,4 +430,35 @@ async fn a_topic_that_two_mirrors_want_is_had_by_one() {
     let refused: Vec<_> = refused.map(|row| &row["mirror"]).collect();
     assert_eq!(refused.len(), 2, "{plan:#?}");
     assert!(refused.contains(&&Value::from("best")), "{plan:#?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_start_may_come_before_the_first_sight_of_a_new_source_topic() {
+    let turn = proxied_pair().await;
+    let (source, destination) = (turn.source, turn.destination);
+    let topic = unique("started-early");
+    source
+        .create_topic(&topic, 1, 1, &[("retention.ms", "86400000")])
+        .await;
+    produce(source, &topic, 0, &records(1, 5)).await;
+    let policy = "[mirror.policy]\non_divergence = \"recreate\"\nrescue = false";
+    let (from, to) = (source.bootstrap(), destination.direct_bootstrap());
+    let mut daemon = Daemon::start(&config(&from, &to, &[&topic], policy));
+    wait_mirrored(&mut daemon, &topic, 0, SOON).await;
+    done(&mut daemon, &["stop", "--mirror", "test", "--all", "--yes"]).await;
+    wait_config(destination, &topic, "retention.ms", "86400000").await;
+
+    source.proxy().set_mode_of_all(Mode::Refuse);
+    source.delete_topic(&topic).await;
+    source.create_topic(&topic, 1, 1, &[]).await;
+    produce(source, &topic, 0, &records(2, 9)).await;
+    done(
+        &mut daemon,
+        &["start", "--mirror", "test", "--topics", &topic],
+    )
+    .await;
+    wait_in(&mut daemon, &topic, 0, "LOG_TRUNCATION").await;
+    source.proxy().set_mode_of_all(Mode::Pass);
+    wait_mirrored(&mut daemon, &topic, 0, SOON).await;
+    arrives(source, destination, &[&topic]).await;
 }

@@ -197,3 +197,15 @@ async fn wait_shares(sidecars: &mut [&mut Daemon], right: impl Fn(&[usize]) -> b
     })
     .await
 }
+
+/// Waits until a topic has this config. A broker learns of a change after the controller has answered.
+pub async fn wait_config(cluster: &KafkaCluster, topic: &str, key: &str, wanted: &str) {
+    poll_until("the config is in force", SOON, async || {
+        let of = super::kafka::ConfigOf::Topic(topic.to_owned());
+        let found = cluster.describe_config(&of).await.remove(key);
+        (found.as_deref() == Some(wanted))
+            .then_some(())
+            .ok_or_else(|| format!("{key}={found:?}"))
+    })
+    .await;
+}

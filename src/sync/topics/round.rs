@@ -263,16 +263,20 @@ impl Keeper {
         self.stage.states.model().rival(&self.stage.mirror, topic)
     }
 
-    /// Accepts a new source topic if the whole topic is stopped: it does not need its source any more. When it is started again, both
-    /// logs are compared like any others. False if the topic is not stopped.
+    /// Accepts a new source topic if nothing was compared or copied since the whole topic was stopped. Both logs are then compared like
+    /// any others. An operator's `start` can come before the first listing that shows the new topic.
     fn follow_while_stopped(&mut self, name: &Arc<str>, source_topic_id: TopicId) -> bool {
-        let stopped = |value: &PartitionValue| value.state == PartitionState::Stopped;
-        let is_stopped = self.desired(name) == DesiredState::Stopped
-            && self.partitions_of(name).iter().all(stopped);
-        if let Some(topic) = self.topics.get_mut(name).filter(|_| is_stopped) {
+        let is_untouched = |value: &PartitionValue| match value.state {
+            PartitionState::LogTruncation => {
+                value.previous_state == PartitionState::Stopped && value.adopted_below < 0
+            }
+            state => state == PartitionState::Stopped,
+        };
+        let follows = self.partitions_of(name).iter().all(is_untouched);
+        if let Some(topic) = self.topics.get_mut(name).filter(|_| follows) {
             topic.entry.source_topic_id = source_topic_id;
         }
-        is_stopped
+        follows
     }
 
     /// Handles known topics that are missing in the source's listing.
