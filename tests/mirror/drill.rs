@@ -116,7 +116,11 @@ async fn a_drill_waits_until_the_source_shows_the_new_topic() {
         broker.address.to_string(),
         tempfile::NamedTempFile::new().unwrap(),
     );
-    std::fs::write(&file, config(&address, &address, &["t"], "")).unwrap();
+    std::fs::write(
+        &file,
+        config(&address, &leader.address.to_string(), &["t"], ""),
+    )
+    .unwrap();
     let mut drill = tokio::process::Command::new(env!("CARGO_BIN_EXE_truemirror"));
     // A killed drill leaves its configuration behind.
     let scratch = tempfile::tempdir().unwrap();

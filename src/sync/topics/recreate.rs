@@ -129,7 +129,7 @@ pub(super) async fn recreate(
                 sleep(DRAIN).await;
                 let source = at_source(stage, topic, source_topic_id).await?;
                 let known = known(topic_id, &source);
-                let obstacle = lasting(stage.truncate(topic, &known).await)?;
+                let obstacle = lasting(Box::pin(stage.truncate(topic, &known)).await)?;
                 if obstacle.is_none() {
                     begin_anew(stage, topic, &partitions, topic_id).await?;
                 }
