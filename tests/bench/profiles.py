@@ -152,4 +152,4 @@ def idle(options, directory):
     checked([pair.programs["truemirror"], "stop", "--server", f"127.0.0.1:{pair.listener_port}", "--mirror", pair.mirror, "--all",
              "--yes"])
     seconds_until("stopped", count)
-    say(f"with a dead source, all are STOPPED {time.monotonic() - begin:.1f} s after the command")
+    say(f"with a dead source, all are fenced {time.monotonic() - begin:.1f} s after the command")
