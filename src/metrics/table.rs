@@ -16,7 +16,7 @@ macro_rules! table {
         pub struct Metrics {
             registry: prometheus::Registry,
             of_partitions: partition::Table,
-            $(#[doc = $help] $visible $field: $kind,)*
+            $(#[doc = concat!("`", $name, "`")] $visible $field: $kind,)*
         }
 
         impl Metrics {
