@@ -107,9 +107,6 @@ const MAY_IMPORT: &[(&str, &[&str])] = &[
     ("wire", &["domain"]),
 ];
 
-/// Folders whose files still import each other in a circle. Only take folders out.
-const CIRCLES_LEFT: &[&str] = &["src/mirror"];
-
 /// What the pure modules may not have: sockets, tasks, clocks, randomness, the environment.
 const IMPURE: &[&str] = &[
     "tokio",
@@ -335,10 +332,8 @@ fn files_of_a_folder_do_not_import_each_other_in_a_circle() {
     let mut faults = Vec::new();
     for (folder, mut imports) in folders {
         keep_circles(&mut imports);
-        if !CIRCLES_LEFT.contains(&&*folder) {
-            for (importer, imported) in imports {
-                faults.push(format!("{folder}: circle: {importer} imports {imported:?}"));
-            }
+        for (importer, imported) in imports {
+            faults.push(format!("{folder}: circle: {importer} imports {imported:?}"));
         }
     }
     report(&faults);

@@ -9,9 +9,9 @@ use tracing::{debug, info};
 use super::appender::{
     LANE_DEPTH, LaneKey, Outcome, Produced, REQUEST_BYTES, RequestDraft, outcomes, remedy,
 };
-use super::lifecycle::to;
 use super::markers::Fillers;
 use super::partition::PartitionKey;
+use super::recorded::to;
 use super::{Alarm, Event, Mirror, alignment, cause_label};
 use crate::config::Acks;
 use crate::domain::append::{

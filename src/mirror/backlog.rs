@@ -1,16 +1,15 @@
 //! Fetches partitions that are behind, in turns and on connections of their own. So the long poll of all other partitions stays small and
 //! quick. Must not choose the sizes of requests: `domain::distance` does.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use tokio::time::Instant;
 
 use super::Mirror;
-use super::fetching::{Asked, FetcherKey};
 use super::partition::{Partition, PartitionKey};
-use crate::domain::distance::Distance;
-use crate::kafka::cluster::Lane;
+use super::seat::{Asked, Order};
+use super::source_leader::FetcherKey;
 use crate::kafka::fetcher::Fetcher;
 
 /// The partitions that have their turn in a request. A broker looks at each of them, even if the answer is full.
@@ -18,31 +17,6 @@ const PARTITIONS_PER_REQUEST: usize = 32;
 
 /// A request names all waiting partitions this often, so that their lag stays current.
 const ENDS_EVERY: Duration = Duration::from_secs(1);
-
-/// The partitions of a fetcher whose records did not fit into its answer.
-#[derive(Debug, Default)]
-pub(super) struct Backlog {
-    /// Each member waits, or is in a request.
-    members: BTreeSet<PartitionKey>,
-    waiting: VecDeque<PartitionKey>,
-    idle: Vec<(Lane, Fetcher)>,
-    pub(super) in_flight: usize,
-    pub(super) distance: Distance,
-    asked_at: Option<Instant>,
-    all_asked_at: Option<Instant>,
-}
-
-impl Backlog {
-    pub(super) fn has(&self, key: PartitionKey) -> bool {
-        self.members.contains(&key)
-    }
-
-    /// Takes back the fetcher of a request that has ended.
-    pub(super) fn release(&mut self, lane: Lane, fetcher: Fetcher) {
-        self.in_flight = self.in_flight.saturating_sub(1);
-        self.idle.push((lane, fetcher));
-    }
-}
 
 impl Partition {
     /// The decided offsets of the source that are not fetched yet.
@@ -145,15 +119,17 @@ impl Mirror {
         }
         backlog.asked_at = Some(now);
         backlog.in_flight = backlog.in_flight.saturating_add(1);
-        let seat = backlog.idle.pop();
-        let seat = seat.unwrap_or_else(|| (self.next_lane(), Fetcher::without_session()));
-        self.send_fetch(
-            key,
-            seat,
-            &members,
-            (max_bytes, partition_bytes),
-            (1, config.max_wait),
-        );
+        let idle = backlog.idle.pop();
+        let (lane, fetcher) =
+            idle.unwrap_or_else(|| (self.next_lane(), Fetcher::without_session()));
+        let order = Order {
+            members,
+            max_bytes,
+            partition_bytes,
+            min_bytes: 1,
+            max_wait: config.max_wait,
+        };
+        self.send_fetch(key, lane, fetcher, order);
         Some(())
     }
 
@@ -192,10 +168,11 @@ impl Mirror {
 mod tests {
     use super::*;
     use crate::domain::types::BrokerId;
+    use crate::kafka::cluster::Lane;
     use crate::kafka::fetcher::FetchOutcome;
     use crate::mirror::Event;
-    use crate::mirror::fetching::Ended;
     use crate::mirror::rig::{Rig, answer};
+    use crate::mirror::seat::Ended;
     use crate::wire::empties::Empties;
 
     /// An answer with these offsets of a log that ends at 40.

@@ -4,8 +4,8 @@ use futures::FutureExt;
 use tokio::time::Instant;
 use tracing::debug;
 
-use super::fetching::FetcherKey;
 use super::partition::PartitionKey;
+use super::source_leader::FetcherKey;
 use super::{COMPARED_AT_ONCE, Event, Mirror, alignment};
 use crate::domain::append::{Comparison, producer_id};
 use crate::domain::partition::{Incomparable, Life};

@@ -5,11 +5,12 @@ use std::time::Duration;
 
 use super::alignment::Alignment;
 use super::appender::{LaneKey, Produced};
-use super::fetching::{Ended, FetcherKey};
 use super::filling::Trimmed;
 use super::markers::MarkerLane;
 use super::partition::PartitionKey;
 use super::reads::NoEnds;
+use super::seat::Ended;
+use super::source_leader::FetcherKey;
 use super::{Mirror, transactions};
 use crate::coordinator::{Unavailable, WriteAnswer};
 use crate::domain::append::{EndRead, FillAnswer, PRODUCER_EXPIRATION, ProducerEntry};

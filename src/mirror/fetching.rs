@@ -7,18 +7,19 @@ use std::time::Duration;
 use futures::FutureExt;
 use tokio::time::Instant;
 
-use super::backlog::Backlog;
 use super::budget::Held;
 use super::partition::{Partition, PartitionKey};
+use super::seat::{Asked, Backlog, Ended, FetcherSeat, Order};
+use super::source_leader::FetcherKey;
 use super::{Alarm, Event, Mirror, leaders_of, reads};
 use crate::domain::desired::TopicSet;
 use crate::domain::distance::Distance;
 use crate::domain::error_chain::chain;
 use crate::domain::partition::{Cause, SourceEnds};
-use crate::domain::types::{BrokerId, LeaderEpoch, TopicPartition};
+use crate::domain::types::{LeaderEpoch, TopicPartition};
 use crate::kafka::cluster::{Lane, Side};
 use crate::kafka::fetch_session::{FetchLimits, Wanted};
-use crate::kafka::fetcher::{FetchFault, FetchOutcome, Fetched, Fetcher};
+use crate::kafka::fetcher::{FetchOutcome, Fetched, Fetcher};
 use crate::wire::batch::RawBatch;
 use crate::wire::error_code::ErrorCode;
 
@@ -30,73 +31,6 @@ const EMPTY_PAUSE: Duration = Duration::from_millis(50);
 
 /// The wait of a long poll that leaves out a partition with a full queue or a backlog. The partition may return at any moment.
 const CROWDED_WAIT: Duration = Duration::from_millis(20);
-
-/// The key of a fetcher. A fetcher serves one destination broker, so that the frames that it holds are charged to this broker alone.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
-pub(super) struct FetcherKey {
-    /// The source broker that leads the partitions.
-    pub(super) source: BrokerId,
-    /// The destination broker that leads their copies.
-    pub(super) destination: BrokerId,
-    /// A number below `fetchers_per_broker`.
-    pub(super) number: u16,
-    /// The fetcher also reads behind the last stable offset, for partitions that are being stopped.
-    pub(super) undecided: bool,
-}
-
-/// The source's leader of a partition, as fetches see it.
-#[derive(Debug)]
-pub(super) struct SourceLeader {
-    /// The fetcher that asks the leader; `None` while one cluster has no leader for the partition.
-    pub(super) fetcher: Option<FetcherKey>,
-    pub(super) epoch: LeaderEpoch,
-    /// Since when a new leader has not confirmed that it has the copied records.
-    pub(super) unconfirmed_since: Option<Instant>,
-    /// The partition is left out of the fetches for a moment.
-    pub(super) is_delayed: bool,
-}
-
-impl Default for SourceLeader {
-    fn default() -> Self {
-        Self {
-            fetcher: None,
-            epoch: LeaderEpoch::NONE,
-            unconfirmed_since: None,
-            is_delayed: false,
-        }
-    }
-}
-
-/// One partition of a Fetch.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct Asked {
-    pub(super) key: PartitionKey,
-    pub(super) offset: i64,
-    /// The epoch of the source's leader when the request was sent.
-    pub(super) epoch: LeaderEpoch,
-}
-
-/// A Fetch that has ended.
-#[derive(Debug)]
-pub(super) struct Ended {
-    pub(super) key: FetcherKey,
-    pub(super) lane: Lane,
-    pub(super) fetcher: Fetcher,
-    pub(super) wanted: Vec<Asked>,
-    pub(super) took: Duration,
-    pub(super) outcome: Result<FetchOutcome, FetchFault>,
-}
-
-/// The partitions of a pair of leaders: their long poll and their backlog.
-#[derive(Debug)]
-pub(super) struct FetcherSeat {
-    pub(super) lane: Lane,
-    members: BTreeSet<PartitionKey>,
-    /// `None` while a request is in flight.
-    pub(super) fetcher: Option<Fetcher>,
-    asked_at: Instant,
-    pub(super) backlog: Backlog,
-}
 
 impl Partition {
     pub(super) fn may_fetch(&self, topics: &TopicSet) -> bool {
@@ -215,7 +149,7 @@ impl Mirror {
             .keys()
             .filter(|one| one.destination == key.destination);
         let bytes = self.budget.poll_bytes() / rivals.count().max(1);
-        let sizes @ (max_bytes, room) = config.sizes(self.fetch_pace.request_bytes(bytes));
+        let (max_bytes, partition_bytes) = config.sizes(self.fetch_pace.request_bytes(bytes));
         if !self.budget.has_room_for_poll(key.destination, max_bytes) {
             // The next acknowledgement of the destination broker wakes the fetcher, or the next tick.
             return None;
@@ -228,7 +162,7 @@ impl Mirror {
             let Some(partition) = partition.filter(|one| one.may_fetch(&self.topics)) else {
                 continue;
             };
-            if partition.queue.bytes() >= room || seat.backlog.has(*member) {
+            if partition.queue.bytes() >= partition_bytes || seat.backlog.has(*member) {
                 max_wait = max_wait.min(CROWDED_WAIT);
             } else {
                 members.push(*member);
@@ -238,8 +172,15 @@ impl Mirror {
             return None;
         }
         seat.asked_at = Instant::now();
-        let seat = (seat.lane, seat.fetcher.take()?);
-        self.send_fetch(key, seat, &members, sizes, (config.min_bytes, max_wait));
+        let (lane, fetcher) = (seat.lane, seat.fetcher.take()?);
+        let order = Order {
+            members,
+            max_bytes,
+            partition_bytes,
+            min_bytes: config.min_bytes,
+            max_wait,
+        };
+        self.send_fetch(key, lane, fetcher, order);
         Some(())
     }
 
@@ -247,11 +188,17 @@ impl Mirror {
     pub(super) fn send_fetch(
         &mut self,
         key: FetcherKey,
-        (lane, fetcher): (Lane, Fetcher),
-        members: &[PartitionKey],
-        (max_bytes, partition_bytes): (usize, usize),
-        (min_bytes, max_wait): (i32, Duration),
+        lane: Lane,
+        fetcher: Fetcher,
+        order: Order,
     ) {
+        let Order {
+            members,
+            max_bytes,
+            partition_bytes,
+            min_bytes,
+            max_wait,
+        } = order;
         let number = |bytes| i32::try_from(bytes).unwrap_or(i32::MAX);
         let describe = |member: &PartitionKey| {
             let partition = self.partitions.get(member)?;

@@ -4,8 +4,8 @@
 use tracing::info;
 
 use super::Mirror;
-use super::lifecycle::{failed, to};
 use super::partition::{Partition, PartitionKey};
+use super::recorded::{failed, to};
 use crate::domain::partition::{After, Failure, Life, WayOut};
 use crate::domain::recreate::{OnDivergence, begins_anew, divergence};
 use crate::domain::shard::PartitionWrite;

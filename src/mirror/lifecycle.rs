@@ -11,72 +11,19 @@ use tokio::time::Instant;
 use tracing::{debug, info};
 
 use super::partition::{Partition, PartitionKey};
+use super::recorded::{Wish, failed, to};
 use super::{Alarm, Event, Mirror};
 use crate::coordinator::{Handle, Unavailable, WriteAnswer};
 use crate::domain::partition::{After, Failure, Life, Next, Scene, WayOut};
 use crate::domain::shard::PartitionWrite;
 use crate::domain::state::{DesiredState, PartitionState};
 use crate::domain::state_log::{Doubts, MirrorPartition, PartitionValue};
-use crate::domain::types::TopicId;
 
 /// The pause before a failed write of a state is repeated.
 pub(super) const WRITE_PAUSE: Duration = Duration::from_millis(200);
 
 /// The maximum number of states in one request.
 const WRITES_TOGETHER: usize = 2_000;
-
-/// What the state topic wants of a topic.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct Wish {
-    /// The state that the operator wants.
-    pub(super) desired: DesiredState,
-    /// The id of the destination topic, while truemirror recreates this topic.
-    pub(super) recreating: Option<TopicId>,
-    /// An ACL denies writes to the topic.
-    pub(super) write_denied: bool,
-}
-
-/// A partition's state in the state topic, as far as this process knows it, and the next write.
-#[derive(Clone, Debug, Default)]
-pub(super) struct Recorded {
-    pub(super) value: PartitionValue,
-    wanted: Option<PartitionWrite>,
-    writing: bool,
-}
-
-impl Recorded {
-    /// True if the state topic does not know yet that the destination's log was adopted.
-    pub(super) fn adopts(&self) -> bool {
-        self.value.adopted_below < 0 && self.is_settled()
-    }
-
-    /// True if no write of the partition's state is waiting or in flight.
-    pub(super) fn is_settled(&self) -> bool {
-        !self.writing && self.wanted.is_none()
-    }
-
-    /// The known doubts about the copy, with those that are not written yet.
-    pub(super) fn doubts(&self) -> Doubts {
-        let waiting = self.wanted.as_ref().and_then(|write| write.doubts);
-        waiting.unwrap_or(self.value.doubts)
-    }
-
-    /// True if the state topic may lack a known gap.
-    pub(super) fn may_lack_gap(&self) -> bool {
-        self.doubts().gap.is_some() && !self.is_settled()
-    }
-
-    /// After a successful append: the write that resets the number of failed attempts, if there were any.
-    pub(super) fn heals(&self) -> Option<PartitionWrite> {
-        let heals = self.value.state == PartitionState::Mirroring
-            && self.value.retry_attempt != 0
-            && self.is_settled();
-        heals.then(|| PartitionWrite {
-            retry_attempt: Some(0),
-            ..to(PartitionState::Mirroring)
-        })
-    }
-}
 
 impl Mirror {
     fn state_key(&self, key: PartitionKey) -> Option<MirrorPartition> {
@@ -443,8 +390,8 @@ impl Mirror {
                 After::Leave => {
                     let name = partition.name.clone();
                     self.forget(&name, "partition released, another process takes it over");
-                    let now = Arc::clone(&self.membership.borrow());
-                    self.give_up(&now);
+                    let round = self.membership.borrow().round;
+                    self.parts.group.given_up(round, [&name]);
                 }
             },
             Life::Draining { .. }
@@ -475,24 +422,6 @@ async fn read_one(
     answer
         .unwrap_or(Err(Unavailable::NoCoordinator))
         .map(|(state, _)| state)
-}
-
-/// A write of FAILED with the number of attempts; `None` if an operator has to act.
-pub(super) fn failed(reason: &str, attempts: Option<u32>) -> PartitionWrite {
-    let counted = |attempts| i16::try_from(attempts).unwrap_or(i16::MAX);
-    PartitionWrite {
-        error_message: Some(reason.into()),
-        retry_attempt: Some(attempts.map_or(-1, counted)),
-        ..to(PartitionState::Failed)
-    }
-}
-
-/// A write that only changes the state.
-pub(super) fn to(state: PartitionState) -> PartitionWrite {
-    PartitionWrite {
-        state: Some(state),
-        ..PartitionWrite::default()
-    }
 }
 
 #[cfg(test)]

@@ -1,21 +1,22 @@
 //! The data of one mirrored partition in the data path. Must not do I/O, and decides only its own bookkeeping.
 
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::fetching::SourceLeader;
-use super::lifecycle::{Recorded, Wish};
 use super::queue::Queue;
-use super::verifying::Verification;
+use super::recorded::{Recorded, Wish};
+use super::source_leader::SourceLeader;
 use crate::domain::append::{AppendConfig, AppendMachine};
 use crate::domain::lag::UpToDate;
 use crate::domain::partition::{Failure, Life, Logs, Trim, Undecided};
 use crate::domain::read_only::LIFTING;
 use crate::domain::state::PartitionState;
-use crate::domain::status::PartitionStatus;
+use crate::domain::status::{PartitionStatus, VerifiedStatus};
 use crate::domain::types::{BrokerId, LeaderEpoch, TopicId, TopicPartition};
+use crate::domain::verification::Verified;
 use crate::metrics::PartitionMetrics;
 
 /// The key of a partition in the mirror's table. A key is never used again.
@@ -304,5 +305,35 @@ impl Partition {
             ),
             ..PartitionStatus::new(Arc::clone(&self.name.topic), self.name.partition, state)
         }
+    }
+}
+
+/// The comparisons of one partition.
+#[derive(Debug, Default)]
+pub(super) struct Verification {
+    /// The destination topic that was compared.
+    pub(super) topic_id: TopicId,
+    pub(super) verified: Verified,
+    /// When the last comparison began.
+    pub(super) begun_at: Option<Instant>,
+    pub(super) running: bool,
+    /// Offsets that differed. They are compared once more before the partition is FAILED.
+    pub(super) differed: Option<Range<i64>>,
+    /// When offsets were last found equal.
+    pub(super) equal_at: Option<Instant>,
+}
+
+impl Verification {
+    /// The last comparison, if it was about this destination topic.
+    pub(super) fn status(
+        &self,
+        destination_topic_id: TopicId,
+        now: Instant,
+    ) -> Option<VerifiedStatus> {
+        let (offset, at) = (self.verified.end_offset()?, self.equal_at?);
+        (self.topic_id == destination_topic_id).then(|| VerifiedStatus {
+            offset,
+            seconds: now.saturating_duration_since(at).as_secs_f64(),
+        })
     }
 }

@@ -12,11 +12,11 @@ use tokio::sync::{mpsc, watch};
 use tokio_util::sync::CancellationToken;
 
 use super::alignment::{Agreed, Alignment};
-use super::fetching::{Asked, Ended};
-use super::lifecycle::Wish;
 use super::markers::MarkerLane;
 use super::partition::{Partition, PartitionKey};
 use super::queue::Queued;
+use super::recorded::Wish;
+use super::seat::{Asked, Ended};
 use super::{Event, Mirror, MirrorParts};
 use crate::config::Config;
 use crate::coordinator::Handle;

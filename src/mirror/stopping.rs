@@ -8,9 +8,9 @@ use futures::FutureExt;
 use tokio::time::Instant;
 use tracing::{info, warn};
 
-use super::lifecycle::to;
 use super::partition::{Partition, PartitionKey};
 use super::reads::NoEnds;
+use super::recorded::to;
 use super::undecided::undecided;
 use super::{Event, Mirror, reads};
 use crate::domain::append::{AppendMachine, Comparison};
@@ -343,7 +343,7 @@ mod tests {
     use crate::domain::types::TopicId;
     use crate::kafka::cluster::Metadata;
     use crate::kafka::group::GroupHandle;
-    use crate::mirror::lifecycle::Wish;
+    use crate::mirror::recorded::Wish;
     use crate::mirror::rig::Rig;
 
     const LONG: Duration = Duration::from_secs(30);

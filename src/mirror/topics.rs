@@ -7,8 +7,8 @@ use std::sync::Arc;
 use tokio::time::Instant;
 use tracing::{debug, error, info};
 
-use super::lifecycle::failed;
 use super::partition::{Partition, PartitionKey};
+use super::recorded::failed;
 use super::{Alarm, Mirror};
 use crate::domain::append::{AppendConfig, PRODUCER_EXPIRATION, producer_id};
 use crate::domain::desired::{TopicEntry, TopicGate};

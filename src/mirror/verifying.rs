@@ -9,12 +9,10 @@ use tokio::task::JoinSet;
 use tokio::time::Instant;
 use tracing::{debug, warn};
 
-use super::partition::{Partition, PartitionKey};
+use super::partition::{Partition, PartitionKey, Verification};
 use super::{Event, Mirror, TICK};
 use crate::domain::partition::Cause;
-use crate::domain::status::VerifiedStatus;
-use crate::domain::types::TopicId;
-use crate::domain::verification::{Allowance, Verified};
+use crate::domain::verification::Allowance;
 use crate::verify::{LogRange, Outcome, PartitionReport, Sample, VerifyOptions};
 
 /// The size that one answer of a broker should have.
@@ -30,36 +28,6 @@ pub(super) struct Verifying {
     /// The bytes that all partitions had mirrored at the last call of `earn_verification`.
     mirrored_bytes: u64,
     running: usize,
-}
-
-/// The comparisons of one partition.
-#[derive(Debug, Default)]
-pub(super) struct Verification {
-    /// The destination topic that was compared.
-    topic_id: TopicId,
-    verified: Verified,
-    /// When the last comparison began.
-    begun_at: Option<Instant>,
-    running: bool,
-    /// Offsets that differed. They are compared once more before the partition is FAILED.
-    differed: Option<Range<i64>>,
-    /// When offsets were last found equal.
-    equal_at: Option<Instant>,
-}
-
-impl Verification {
-    /// The last comparison, if it was about this destination topic.
-    pub(super) fn status(
-        &self,
-        destination_topic_id: TopicId,
-        now: Instant,
-    ) -> Option<VerifiedStatus> {
-        let (offset, at) = (self.verified.end_offset()?, self.equal_at?);
-        (self.topic_id == destination_topic_id).then(|| VerifiedStatus {
-            offset,
-            seconds: now.saturating_duration_since(at).as_secs_f64(),
-        })
-    }
 }
 
 impl Partition {
