@@ -1,6 +1,7 @@
 //! Computes the desired topics and configs of the destination from both clusters and the policy. Must not change a cluster.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -47,6 +48,17 @@ pub struct TopicEntry {
     pub gate: TopicGate,
     /// By partition: the records that both logs have from an earlier copy.
     pub shared: Vec<Shared>,
+    /// New partitions of the source that the destination refuses to create.
+    pub refused: Option<RefusedPartitions>,
+}
+
+/// Partitions that only the source has. No process owns them, so the mirror's coordinator shows them as FAILED.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct RefusedPartitions {
+    /// Their indexes.
+    pub partitions: Range<i32>,
+    /// The cause and the remedy.
+    pub reason: String,
 }
 
 impl TopicEntry {

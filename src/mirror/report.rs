@@ -9,7 +9,7 @@ use super::partition::{Partition, PartitionKey};
 use super::{Mirror, REPORT_EVERY, SUMMARY_EVERY};
 use crate::domain::desired::TopicGate;
 use crate::domain::state::PartitionState;
-use crate::domain::status::{ClusterStatus, MirrorStatus, TopicError};
+use crate::domain::status::{ClusterStatus, MirrorStatus, PartitionStatus, TopicError};
 use crate::kafka::contact::ContactView;
 
 /// The health of a cluster, with its configured addresses.
@@ -49,6 +49,7 @@ impl Mirror {
                 partition.metrics.undecided_records.set(records);
             }
         }
+        states.extend(self.refused_partitions().map(|status| status.state));
         self.look_for_missed_deletions(now, long_poll);
         self.earn_verification(mirrored_bytes);
         let metrics = &self.parts.metrics;
@@ -84,6 +85,18 @@ impl Mirror {
         self.keys
             .values()
             .filter_map(|key| self.partitions.get(key))
+    }
+
+    /// The partitions of the source that the destination refuses to create.
+    fn refused_partitions(&self) -> impl Iterator<Item = PartitionStatus> {
+        let topics = self.topics.topics.iter();
+        let refused = topics.filter_map(|(topic, entry)| Some((topic, entry.refused.as_ref()?)));
+        refused.flat_map(|(topic, refused)| {
+            refused.partitions.clone().map(|index| PartitionStatus {
+                reason: Some(refused.reason.clone()),
+                ..PartitionStatus::new(Arc::clone(topic), index, PartitionState::Failed)
+            })
+        })
     }
 
     fn publish(&self, now: Instant) {
@@ -127,6 +140,7 @@ impl Mirror {
                     partition.metrics.set_state(status.state);
                     status
                 })
+                .chain(self.refused_partitions())
                 .collect(),
             // The caller fills in the other fields.
             ..MirrorStatus::default()

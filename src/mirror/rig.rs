@@ -113,6 +113,7 @@ pub(super) fn parts(
             tombstones_kept: None,
         }),
         shared: Vec::new(),
+        refused: None,
     };
     let set = TopicSet {
         topics: BTreeMap::from([("t".into(), entry)]),

@@ -378,6 +378,7 @@ async fn who_does_not_hold_topics_sees_too_when_the_source_keeps_deletions_for_a
             tombstones_kept: Some(Duration::from_secs(seconds)),
         }),
         shared: Vec::new(),
+        refused: None,
     };
     let topics = [(&*changed, held(60)), (&*same, held(7))];
     let topics = topics.map(|(topic, entry)| (Arc::from(topic), entry));

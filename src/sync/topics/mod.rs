@@ -37,7 +37,7 @@ use self::step_error::StepError;
 use self::topic::Topic;
 use crate::config::{NameFilter, NamePatterns};
 use crate::coordinator::{Deletion, ReadModel};
-use crate::domain::desired::{Hold, Step, TopicGate, TopicSet, may_be_mirrored};
+use crate::domain::desired::{Hold, RefusedPartitions, Step, TopicGate, TopicSet, may_be_mirrored};
 use crate::domain::drill::is_own_canary;
 use crate::domain::recreate::OnDivergence;
 use crate::domain::state::DesiredState;
@@ -184,7 +184,8 @@ struct Listed {
 /// The result of a future in `Keeper::running`.
 enum Outcome {
     Listed(Listed),
-    Prepared(Arc<str>, Result<Ready, StepError>),
+    /// With the number of partitions that the source has.
+    Prepared(Arc<str>, i32, Result<Ready, StepError>),
     Held(Arc<str>, Result<Hold, StepError>),
     /// The topic was held a while ago. If another mirror wants it too, the state topic says so by now.
     Claimed(Arc<str>, Hold),
@@ -318,9 +319,12 @@ impl Keeper {
                 }
                 self.listed(listed)?;
             }
-            Outcome::Prepared(topic, result) => {
+            Outcome::Prepared(topic, partitions, result) => {
                 self.steps = self.steps.saturating_sub(1);
-                self.prepared(&topic, result);
+                match result {
+                    Ok(ready) => self.prepared(&topic, ready),
+                    Err(error) => self.not_prepared(&topic, partitions, error),
+                }
             }
             Outcome::Claimed(topic, hold) => self.claimed(&topic, hold),
             Outcome::Unread => {}
@@ -444,7 +448,7 @@ impl Keeper {
                     Box::pin(async move {
                         let result = prepare(&stage, &topic, partitions, step, id, was_refused);
                         let result = result.await;
-                        Outcome::Prepared(topic, result)
+                        Outcome::Prepared(topic, partitions, result)
                     })
                 }
                 Work::Hold(topic) => {
@@ -490,29 +494,37 @@ impl Keeper {
         Some(topic).filter(|topic| !topic.failed_for_good())
     }
 
-    fn prepared(&mut self, name: &Arc<str>, result: Result<Ready, StepError>) {
+    fn prepared(&mut self, name: &Arc<str>, ready: Ready) {
         let Some(topic) = self.step_ended(name) else {
             return;
         };
-        match result {
-            Ok(ready) => {
-                topic.entry.destination_topic_id = ready.destination_topic_id;
-                topic.entry.partitions = ready.partitions;
-                if !topic.ready {
-                    topic.ready = true;
-                    topic.entry.gate = TopicGate::Unheld;
-                }
-                topic.said = None;
-                if topic.hold_wanted && !topic.is_held() {
-                    self.queue_hold(name);
-                }
-            }
+        topic.entry.destination_topic_id = ready.destination_topic_id;
+        topic.entry.partitions = ready.partitions;
+        if !topic.ready {
+            topic.ready = true;
+            topic.entry.gate = TopicGate::Unheld;
+        }
+        topic.said = None;
+        if topic.hold_wanted && !topic.is_held() {
+            self.queue_hold(name);
+        }
+    }
+
+    fn not_prepared(&mut self, name: &Arc<str>, partitions: i32, error: StepError) {
+        let Some(topic) = self.step_ended(name) else {
+            return;
+        };
+        match error {
             // The topic cannot grow: mirror on with the partitions that it has.
-            Err(StepError::Refused(reason)) if topic.ready => {
+            StepError::Refused(reason) if topic.ready => {
+                topic.entry.refused = Some(RefusedPartitions {
+                    partitions: topic.entry.partitions..partitions,
+                    reason: reason.clone(),
+                });
                 self.try_again_soon();
                 self.complain(name, &reason, false);
             }
-            Err(error) => self.step_failed(name, error),
+            error => self.step_failed(name, error),
         }
     }
 
@@ -616,7 +628,15 @@ impl Keeper {
                 topic.ready || matches!(topic.entry.gate, TopicGate::Failed { .. })
             });
         let topics = shown
-            .map(|(name, topic)| (Arc::clone(name), topic.entry.clone()))
+            .map(|(name, topic)| {
+                let mut entry = topic.entry.clone();
+                entry.refused = entry.refused.filter(|refused| {
+                    refused.partitions.start == entry.partitions
+                        && self.coordinates()
+                        && self.desired(name) == DesiredState::Mirroring
+                });
+                (Arc::clone(name), entry)
+            })
             .collect();
         let set = TopicSet {
             topics,

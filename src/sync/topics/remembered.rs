@@ -146,6 +146,7 @@ impl Keeper {
                         destination_topic_id: value.destination_topic_id,
                         gate: TopicGate::Unheld,
                         shared: Vec::new(),
+                        refused: None,
                     });
                     // A topic that failed for good is not begun anew, whatever topic has its name at the destination by now.
                     topic.ready = failed > 0 && !value.destination_topic_id.is_zero();
@@ -255,7 +256,7 @@ impl Keeper {
             })
             .collect();
         for (name, ready) in waiting {
-            self.prepared(&name, Ok(ready));
+            self.prepared(&name, ready);
         }
         // The state topic may have asked for something before these topics were known: check it again.
         self.look_at_stopped.get_or_insert_with(Instant::now);

@@ -36,6 +36,7 @@ impl Keeper {
                 destination_topic_id: TopicId([0; 16]),
                 gate: TopicGate::Unheld,
                 shared: Vec::new(),
+                refused: None,
             })
         });
         if !topic.ready {
@@ -189,7 +190,7 @@ impl Keeper {
                     destination_topic_id: there.map_or(TopicId([0; 16]), |there| there.topic_id),
                     partitions,
                 };
-                self.prepared(name, Ok(ready));
+                self.prepared(name, ready);
             }
             // The topic is stopped. If somebody has deleted it, it must not be created again.
             Step::Create | Step::Grow { .. } if desired == DesiredState::Stopped => {
@@ -198,7 +199,7 @@ impl Keeper {
                         destination_topic_id: there.topic_id,
                         partitions: count(there),
                     };
-                    self.prepared(name, Ok(ready));
+                    self.prepared(name, ready);
                 }
             }
             // The mirror's coordinator does this step. A later round sees the result.
@@ -230,7 +231,7 @@ impl Keeper {
                 destination_topic_id: there.topic_id,
                 partitions,
             };
-            self.prepared(name, Ok(ready));
+            self.prepared(name, ready);
         }
     }
 

@@ -246,10 +246,13 @@ async fn rights_at_the_destination_are_granted_one_by_one() {
     grant((CLUSTER, "kafka-cluster", LITERAL), CLUSTER_ACTION).await;
     case.mirrors().await;
 
-    // A running process goes on with the partitions that it has, and only logs this refusal.
-    end(&mut case.daemon).await;
     grow(source, &topic, 2).await;
-    case.daemon.start_again();
+    case.fails("CreatePartitions").await;
+    let shown = done(&mut case.daemon, &["describe", "--mirror", "test"]).await;
+    for words in ["1 MIRRORING", "1 FAILED", "unknown"] {
+        assert!(shown.contains(words), "{words} in {shown}");
+    }
+    restart(&mut case.daemon).await;
     case.fails("CreatePartitions").await;
     case.fails("--operation Alter ").await;
     grant(of_topic, ALTER).await;
