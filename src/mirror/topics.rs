@@ -229,10 +229,12 @@ impl Mirror {
         }
         let known = partition.life.failure();
         let first = attempt == 0 && known.is_none_or(|known| known.reason != reason);
+        // A recover can overtake the write of a new reason. It must not be undone by that write.
+        let written = partition.recorded.value.has_failed_for_good();
         partition.end_work(Life::Failed(Failure {
             reason: reason.clone(),
             way_out,
-            written: false,
+            written,
         }));
         let name = partition.name.clone();
         let passes_with_topic = cause
@@ -283,6 +285,8 @@ impl Mirror {
 mod tests {
     use super::*;
     use crate::domain::append::FillAnswer;
+    use crate::domain::state::PartitionState;
+    use crate::domain::state_log::PartitionValue;
     use crate::kafka::group::Membership;
     use crate::mirror::rig::Rig;
 
@@ -310,5 +314,30 @@ mod tests {
         rig.mirror.decide(key);
         rig.align(key, 10);
         assert!(rig.is_fetching(key));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_recover_that_overtakes_a_new_reason_stays_in_force() {
+        let mut rig = Rig::new();
+        let key = rig.own(PartitionState::Mirroring, PartitionState::Failed);
+        rig.partition(key).recorded.value.retry_attempt = -1;
+        for entry in Arc::make_mut(&mut rig.mirror.topics).topics.values_mut() {
+            entry.gate = TopicGate::Failed {
+                reason: "deleted".to_owned(),
+                permanent: true,
+            };
+        }
+        rig.mirror.start(key);
+        rig.mirror.save_all();
+        let recovered = PartitionValue {
+            state: PartitionState::LogTruncation,
+            previous_state: PartitionState::Failed,
+            ..PartitionValue::default()
+        };
+        rig.mirror.state_read(key, Ok(Some(recovered)));
+        assert!(
+            rig.partition(key).recorded.is_settled(),
+            "FAILED is not written again"
+        );
     }
 }
