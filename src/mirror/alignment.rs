@@ -331,7 +331,7 @@ impl Question {
             return Ok(Ok(None));
         }
         let destination = window.batches;
-        let mut compared = Compared::new(compacted, self.stops);
+        let mut compared = Compared::new(compacted, self.stops, self.shared);
         let mut source = self.reader(&self.source, window.from);
         let mut theirs = destination.into_iter();
         while let Some(batch) = source
@@ -367,7 +367,7 @@ impl Question {
         let mut source = self.reader(&self.source, from).sparing();
         let mut destination = self.reader(&self.destination, from);
         let mut ownership = Ownership::new(self.ours.clone());
-        let mut compared = Compared::new(compacted, self.stops);
+        let mut compared = Compared::new(compacted, self.stops, self.shared);
         let mut next = destination
             .next()
             .await
@@ -496,6 +496,8 @@ struct Compared {
     /// During a stop: the offsets of control records at the destination.
     filled: Option<VecDeque<i64>>,
     left_out: Vec<Hidden>,
+    /// On the way back: the offset of the control record that the stop wrote to the source.
+    stopped_at: Option<i64>,
     /// The next offset of the destination to compare.
     destination_end: i64,
     /// Next offset after the source's last batch.
@@ -505,8 +507,9 @@ struct Compared {
 }
 
 impl Compared {
-    fn new(compacted: bool, stops: bool) -> Self {
+    fn new(compacted: bool, stops: bool, shared: Shared) -> Self {
         Self {
+            stopped_at: shared.from_destination.then_some(shared.below),
             destination: VecDeque::new(),
             filled: stops.then(VecDeque::new),
             left_out: Vec::new(),
@@ -601,7 +604,12 @@ impl Compared {
         destination: Option<(Record, ProducerId)>,
     ) -> Option<AlignFailure> {
         let theirs = destination.as_ref().map(|(record, _)| record);
-        self.comparer.compare(source, theirs)?;
+        // The source never had a record at the offset of its stop, so compaction does not explain its absence.
+        let is_behind_stop =
+            source.is_none() && theirs.map(|record| record.offset) == self.stopped_at;
+        if !is_behind_stop {
+            self.comparer.compare(source, theirs)?;
+        }
         let words = |record: Option<&Record>| record.map_or_else(|| NO_RECORD.to_owned(), describe);
         let writer = destination.as_ref().or_else(|| self.destination.front());
         Some(AlignFailure::Differs {

@@ -19,7 +19,7 @@ use crate::support::proxy::{Action, Rule};
 use crate::support::raw::{FETCH, on_answer, on_fetch_answer, on_records_with};
 use crate::support::security::{PASSWORD, secret_file};
 use crate::support::status::wait_mirrored;
-use crate::support::steps::{end, grow, produce, reconfigure, restart, trim};
+use crate::support::steps::{end, grow, produce, reconfigure, restart, stop_and_time, trim};
 
 const FAIL_AT_GAPS: &str = "[mirror.policy]\non_gap = \"fail\"";
 
@@ -130,6 +130,24 @@ async fn recreate_is_switched_on_and_its_obstacle_is_removed() {
     case.fails("which cannot be done").await;
     case.set("prefix_limit = 3", "prefix_limit = 4").await;
     case.recovers().await;
+}
+
+#[tokio::test]
+async fn a_deletion_that_only_the_old_source_has_is_not_taken_for_compaction() {
+    let (old, new) = shared_pair().await;
+    let topic = filled(old, &[("cleanup.policy", "compact")]).await;
+    let mut forth = Case::start((old, new), &topic, "");
+    forth.mirrors().await;
+    stop_and_time(&mut forth.daemon, &topic, 1).await;
+    let deletion = TestRecord {
+        value: None,
+        ..TestRecord::new("new", "")
+    };
+    produce(old, &topic, 0, &[deletion]).await;
+    let mut back = Case::start((new, old), &topic, "");
+    back.fails("source and destination differ at offset 11")
+        .await;
+    back.mirrors_again().await;
 }
 
 // ---- records are missing at the source
