@@ -333,7 +333,7 @@ async fn a_throttle_time_delays_the_next_send_and_is_no_time_out() {
             let mut seen = seen.lock().unwrap();
             seen.push(Instant::now());
             asked.answer::<ListOffsetsRequest>(&offsets_answer(if seen.len() == 1 {
-                5_000
+                90_000
             } else {
                 0
             }))
@@ -350,9 +350,9 @@ async fn a_throttle_time_delays_the_next_send_and_is_no_time_out() {
         .await
         .unwrap();
     let times = times.lock().unwrap().clone();
-    assert!(times[1] - times[0] >= 5 * SECOND);
+    assert!(times[1] - times[0] >= 90 * SECOND);
     assert_eq!(connection.throttling().count, 1);
-    assert_eq!(connection.throttling().total, 5 * SECOND);
+    assert_eq!(connection.throttling().total, 90 * SECOND);
 }
 
 #[tokio::test(start_paused = true)]

@@ -618,6 +618,22 @@ mod tests {
         assert!(rig.partition(key).may_append(), "the gap can be filled");
     }
 
+    #[tokio::test(start_paused = true)]
+    async fn a_gap_is_recorded_before_it_is_filled() {
+        let mut rig = Rig::new();
+        let key = rig.mirroring(10);
+        let generation = rig.partition(key).generation;
+        rig.mirror.located(key, generation, Some((20, 30)));
+        let write = rig.partition(key).recorded.wanted.clone().unwrap();
+        rig.mirror.save_all();
+        let hole = rig.partition(key).queue.next_hole().unwrap();
+        rig.mirror.fill(key, hole);
+        assert!(!rig.partition(key).machine.is_filling());
+        rig.mirror.saved(key, write, Ok(Ok(1)));
+        rig.mirror.fill(key, hole);
+        assert!(rig.partition(key).machine.is_filling());
+    }
+
     /// The offsets to fill next: first and end.
     fn hole(rig: &mut Rig, key: PartitionKey) -> Option<(i64, i64)> {
         let hole = rig.partition(key).queue.next_hole()?;

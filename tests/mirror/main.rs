@@ -52,6 +52,7 @@ mod removed;
 mod rescue;
 mod runbook;
 mod secure;
+mod setups;
 mod sidecars;
 mod silence;
 mod state_cases;

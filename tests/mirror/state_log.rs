@@ -1,6 +1,6 @@
-//! What others have done to a state topic: removed its beginning, or written to it in transactions.
+//! A state topic that has lost its beginning, has transactions of other programs, or cannot be read.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use truemirror::domain::state::DesiredState;
 use truemirror::domain::state_log::{StateKey, StateValue, TopicValue};
@@ -8,9 +8,13 @@ use truemirror::domain::state_log::{StateKey, StateValue, TopicValue};
 use crate::state_records::{make_state_topic, state_record};
 use crate::support::daemon::{Daemon, config, state_topic};
 use crate::support::kafka::{ConfigOf, shared_pair, unique};
+use crate::support::pairs::proxied_pair;
+use crate::support::poll_until;
 use crate::support::producer::{Producer, ProducerOptions, records};
+use crate::support::proxy::{Action, Rule};
+use crate::support::raw::{FETCH, on_fetch_answer};
 use crate::support::status::wait_mirrored;
-use crate::support::steps::{produce, trim};
+use crate::support::steps::{produce, start, trim};
 
 const SOON: Duration = Duration::from_secs(60);
 
@@ -51,4 +55,37 @@ async fn a_state_topic_is_read_from_where_it_begins_and_without_what_was_aborted
     let mut daemon = Daemon::start(&text.replace("partitions = 4", "partitions = 1"));
     wait_mirrored(&mut daemon, &topic, 0, SOON).await;
     assert_eq!(daemon.get("/readyz").await.unwrap().0, 200);
+}
+
+#[tokio::test]
+async fn a_refused_fetch_of_the_state_topic_is_repeated_after_a_pause() {
+    const TOPIC_AUTHORIZATION_FAILED: i16 = 29;
+    let turn = proxied_pair().await;
+    let topic = unique("refused-state");
+    // The source's state topic has a single reader. With a record in it, the broker answers at once.
+    let state = state_topic(&[&topic]);
+    make_state_topic(turn.source, &state, 1, &[]).await;
+    produce(turn.source, &state, 0, &records(1, 1)).await;
+    let refuse = on_fetch_answer(|answer| {
+        for partition in answer
+            .responses
+            .iter_mut()
+            .flat_map(|topic| &mut topic.partitions)
+        {
+            partition.error_code = TOPIC_AUTHORIZATION_FAILED;
+        }
+    });
+    let proxy = turn.source.proxy();
+    proxy.add(Rule::on(FETCH, Action::ReplaceAnswer(refuse)));
+    proxy.reset_counts();
+    let begun = Instant::now();
+    let _daemon = start(turn.source, turn.destination, &[&topic]);
+    let fetches = poll_until("ten fetches", SOON, async || {
+        let fetches = proxy.requests(FETCH);
+        (fetches >= 10).then_some(fetches).ok_or_else(String::new)
+    })
+    .await;
+    // A slow machine only lowers the count.
+    let most = 1 + begun.elapsed().as_millis() as u64 / 200;
+    assert!(fetches <= most, "{fetches} fetches, at most {most}");
 }
