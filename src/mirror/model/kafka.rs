@@ -585,7 +585,11 @@ impl State {
         if is_empty || from >= readable {
             return found;
         }
-        let max_bytes = usize::try_from(wanted.partition_max_bytes).unwrap();
+        // An answer with a single batch leaves a backlog.
+        let max_bytes = match self.dice.random_ratio(1, 4) {
+            true => 1,
+            false => usize::try_from(wanted.partition_max_bytes).unwrap(),
+        };
         let (records, end) = log.read(from..readable, max_bytes);
         found.records = Some(records);
         if read_committed {

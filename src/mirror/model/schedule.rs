@@ -13,9 +13,9 @@ use crate::domain::state::PartitionState;
 use crate::kafka::cluster::Side;
 
 /// Schedules of an ordinary run; `TRUEMIRROR_SCHEDULES` says another number.
-const SCHEDULES: u64 = 200;
+const SCHEDULES: u64 = 2_000;
 
-/// A run ends after this many failed schedules.
+/// A thread ends after this many failed schedules.
 const FAILURES: usize = 5;
 
 async fn schedule(seed: u64) {
@@ -180,10 +180,18 @@ fn a_copy_never_differs_and_every_partition_reaches_what_is_wanted() {
         let runtime = runtime.enable_time().start_paused(true).build().unwrap();
         catch_unwind(AssertUnwindSafe(|| runtime.block_on(schedule(*seed)))).is_err()
     };
-    let failed: Vec<u64> = (first..first + schedules)
-        .filter(fails)
-        .take(FAILURES)
-        .collect();
+    let cores = std::thread::available_parallelism().unwrap().get();
+    let failed: Vec<u64> = std::thread::scope(|scope| {
+        let share = |core| {
+            let seeds = (first..first + schedules).skip(core).step_by(cores);
+            scope.spawn(move || seeds.filter(fails).take(FAILURES).collect::<Vec<_>>())
+        };
+        let threads: Vec<_> = (0..cores).map(share).collect();
+        threads
+            .into_iter()
+            .flat_map(|thread| thread.join().unwrap())
+            .collect()
+    });
     assert!(
         failed.is_empty(),
         "repeat with TRUEMIRROR_SCHEDULES=1 and a TRUEMIRROR_SEED of {failed:?}"
