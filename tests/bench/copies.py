@@ -41,16 +41,16 @@ class Result:
 
 
 class Pair:
-    """A source with one broker, and a destination."""
+    """A source and a destination."""
 
-    def __init__(self, options, directory, link=None, heap="1g"):
+    def __init__(self, options, directory, link=None, heap="1g", source_brokers=1):
         self.options, self.directory, self.started, self.checked = options, directory, 0, set()
         kafka = Path(checked([REPOSITORY / "tests/kafka/fetch", options.kafka_version]).strip())
         self.programs = build(options)
-        self.programs.update(dict.fromkeys(OURS, self.programs["truemirror"]), before=options.before)
+        self.programs.update(dict.fromkeys(OURS, self.programs["truemirror"]))
         say(f"Kafka {options.kafka_version}, {os.cpu_count()} cores, load {os.getloadavg()[0]:.1f}")
         certificate = make_certificate(directory) if "tls" in options.only else None
-        self.source = Cluster("source", 1, kafka, directory, certificate=certificate, link=link, heap=heap)
+        self.source = Cluster("source", source_brokers, kafka, directory, certificate=certificate, link=link, heap=heap)
         self.destination = Cluster("destination", options.brokers, kafka, directory, certificate=certificate, heap=heap)
         self.source_servers = f"127.0.0.1:{link.port}" if link else self.source.servers
         self.listener_port, self.http_port = free_ports(2)
@@ -58,7 +58,7 @@ class Pair:
         self.destination.wait()
 
     def fill(self):
-        """Writes the source topic. A first copy lets the brokers compile their code."""
+        """Writes the source topic. Two first copies let the brokers compile their code."""
         options = self.options
         self.source.create_topic(TOPIC, options.partitions, 1)
         topic = self.topic = produce(options, self.source, self.directory)
@@ -66,6 +66,7 @@ class Pair:
             f"partitions, codec {options.codec}; destination: {options.brokers} brokers, acks={options.acks}")
         self.digest = self.source.digest(TOPIC)
         self.copy("limit")
+        self.copy("truemirror")
 
     def copy(self, name, case=None):
         """Copies the source topic into a new topic. Kafka's consumer checks truemirror's first copy of each case."""

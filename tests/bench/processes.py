@@ -49,12 +49,13 @@ def build(options):
                  f"-DoutputDirectory={jars}"])
         (jars / "stamp").write_text(stamp)
     return {"limit": target / "replay", "holes": target / "holes", "truemirror": options.binary or target / "truemirror",
-            "mm2": f"{jars}/*"}
+            "mm2": f"{jars}/*", "before": options.before}
 
 
 def add_shared_arguments(parser):
     parser.add_argument("--built", help="directory with programs that are built already (default: build a release)")
     parser.add_argument("--binary", help="truemirror to measure (default: built from this repository)")
+    parser.add_argument("--before", help="another truemirror program to compare with")
     parser.add_argument("--truemirror-config", help="a file with more lines for truemirror.toml")
     parser.add_argument("--kafka-version", default=os.environ.get("TRUEMIRROR_KAFKA_VERSION", "4.4.0"))
     parser.add_argument("--dir", help="where data goes (default target/bench); /dev/shm takes the disk out of the picture")

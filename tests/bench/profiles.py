@@ -35,12 +35,14 @@ def throughput(options, directory):
     pair = Pair(options, directory)
     pair.fill()
     medians = table(options.runs, {name: lambda name=name: pair.copy(name) for name in options.only})
+    for name, result in medians.items():
+        brokers = result.source_cpu + result.destination_cpu
+        say(f"{name}: the brokers have {brokers / (brokers + result.cpu):.2f} of the CPU time that the copy uses, and "
+            f"{result.rate * brokers / 1000 / os.cpu_count():.2f} of all cores")
     if ours := medians.pop("truemirror", None):
         for name, other in medians.items():
             say(f"truemirror / {name}: throughput {ours.rate / other.rate:.2f}, CPU per GB {ours.cpu / other.cpu:.2f}, "
                 f"peak memory {ours.peak / other.peak:.2f}")
-        brokers_alone = os.cpu_count() * 1000 / (ours.source_cpu + ours.destination_cpu)
-        say(f"truemirror / brokers with all cores for themselves: throughput {ours.rate / brokers_alone:.2f}")
 
 
 def wan(options, directory):
@@ -111,16 +113,17 @@ def latency(options, directory):
 
 
 def idle(options, directory):
-    pair = Pair(options, directory, heap="4g")
+    pair = Pair(options, directory, heap="3g", source_brokers=options.brokers)
     topics = [f"idle-{number}" for number in range(max(1, options.partitions // WIDTH))]
     count = len(topics) * WIDTH
-    client, batch, begin = Client(pair.source.ports[0]), small_batch(), time.monotonic()
+    clients, batch, begin = {port: Client(port) for port in pair.source.ports}, small_batch(), time.monotonic()
     for topic in topics:
         pair.source.create_topic(topic, WIDTH, 1)
     say(f"limit: the source created {count} partitions in {time.monotonic() - begin:.1f} s")
     for topic in topics:
-        for partition in range(WIDTH):
-            client.produce(topic, partition, batch)
+        ports, leaders = clients[pair.source.ports[0]].metadata(topic)
+        for partition, leader in leaders.items():
+            clients[ports[leader]].produce(topic, partition, batch)
     process, log = pair.start("truemirror", "idle-.*")
 
     def seconds_until(word, times):
@@ -146,10 +149,13 @@ def idle(options, directory):
             time.sleep(pause)
         ours, source, destination = (100 * (now - then) / (time.monotonic() - begin) for then, now in zip(before, cpu()))
         say(f"{label:<28}{ours:23.2f}{source:8.1f}{destination:13.1f}{memory_mib(process.pid, 'VmRSS'):7.0f}")
-    end(pair.source.brokers[0], 0)
+    for broker in pair.source.brokers:
+        end(broker, 0)
     wait_until("a dead source", DEADLINE, lambda: json.loads(get("/api/v1/status"))["mirrors"][0]["source"]["last_error"], 1)
     begin = time.monotonic()
     checked([pair.programs["truemirror"], "stop", "--server", f"127.0.0.1:{pair.listener_port}", "--mirror", pair.mirror, "--all",
              "--yes"])
     seconds_until("stopped", count)
-    say(f"with a dead source, all are fenced {time.monotonic() - begin:.1f} s after the command")
+    fenced = time.monotonic() - begin
+    seconds_until("partition is paused or stopped, truemirror copies nothing into it", count)
+    say(f"with a dead source, all are fenced {fenced:.1f} s and STOPPED {time.monotonic() - begin:.1f} s after the command")
