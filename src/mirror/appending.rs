@@ -179,6 +179,7 @@ impl Mirror {
                     return;
                 }
                 partition.life = partition.life.copying();
+                partition.metrics.set_state(partition.state());
                 info!(mirror = %self.name, topic = %name.topic, partition = name.partition, offset = cursor, "mirroring");
             }
             self.want_fetch(key);
