@@ -14,13 +14,16 @@ use crate::wire::join::join;
 /// `max.message.bytes`.
 const JOINED_BYTES: usize = 1024 * 1024;
 
+/// The largest uncompressed batch that is joined. The copy of a larger batch costs about as much as the broker saves.
+const COPIED_BYTES: usize = 64 * 1024;
+
 /// The largest batch that is compressed anew with lz4 or snappy. This costs half of the work that the destination's broker saves.
 const RECOMPRESSED_BYTES: usize = 8 * 1024;
 
 /// True if a broker saves more work by a joined batch than joining costs. `docs/design.md` has the figures.
 fn is_worth_joining(batch: &RawBatch) -> bool {
     match batch.header.codec() {
-        Ok(Codec::None) => true,
+        Ok(Codec::None) => batch.header.size_bytes <= COPIED_BYTES,
         Ok(Codec::Lz4 | Codec::Snappy) => batch.header.size_bytes <= RECOMPRESSED_BYTES,
         Ok(Codec::Gzip | Codec::Zstd) | Err(_) => false,
     }
@@ -113,9 +116,10 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn batches_are_compressed_anew_only_where_this_pays() {
+    async fn batches_are_joined_only_where_this_pays() {
         for (codec, bytes, batches) in [
-            (Codec::None, 100_000, 2),
+            (Codec::None, 60_000, 2),
+            (Codec::None, 100_000, 1),
             (Codec::Lz4, 4_000, 2),
             (Codec::Lz4, 9_000, 1),
             (Codec::Snappy, 4_000, 2),
