@@ -16,10 +16,11 @@ use crate::domain::desired::TopicSet;
 use crate::domain::distance::Distance;
 use crate::domain::error_chain::chain;
 use crate::domain::partition::{Cause, SourceEnds};
+use crate::domain::silence;
 use crate::domain::types::{LeaderEpoch, TopicPartition};
 use crate::kafka::cluster::{Lane, Side};
 use crate::kafka::fetch_session::{FetchLimits, Wanted};
-use crate::kafka::fetcher::{FetchOutcome, Fetched, Fetcher};
+use crate::kafka::fetcher::{FetchFault, FetchOutcome, Fetched, Fetcher};
 use crate::wire::batch::RawBatch;
 use crate::wire::error_code::ErrorCode;
 
@@ -228,13 +229,23 @@ impl Mirror {
         let reserved = self.budget.hold(key.destination, max_bytes);
         let cluster = self.parts.source.clone();
         let timeout = self.parts.request_timeout.saturating_add(max_wait);
+        let contact = Arc::clone(&self.parts.source_contact);
+        let patience = self
+            .parts
+            .config
+            .fetch
+            .max_wait
+            .saturating_add(silence::REFUSED);
         self.asked.push(
             async move {
                 let asked_at = Instant::now();
                 let (fetcher, outcome) = fetcher
-                    .fetch(cluster, key.source, lane, wanted, limits, timeout)
+                    .fetch(cluster.clone(), key.source, lane, wanted, limits, timeout)
                     .await;
                 drop(reserved);
+                if matches!(outcome, Err(FetchFault::Connect { .. })) {
+                    reads::look_for_life(&cluster, &contact, patience).await;
+                }
                 Event::Fetched(Box::new(Ended {
                     key,
                     lane,

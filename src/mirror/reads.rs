@@ -18,6 +18,7 @@ use crate::kafka::admin::{AdminError, describe_broker_configs};
 use crate::kafka::append::entry_of;
 use crate::kafka::cluster::{Cluster, Lane, Topics};
 use crate::kafka::connect::ConnectError;
+use crate::kafka::contact::Contact;
 use crate::kafka::offsets::{OffsetKind, describe_producers, list_offsets};
 
 /// If a broker does not answer such a small question in this time, it is asked again over a new connection.
@@ -320,6 +321,18 @@ pub(super) async fn producer_expiration(cluster: &Cluster, timeout: Duration) ->
             }
             Err(AdminError::Refused { .. } | AdminError::LeftOut { .. }) => return None,
             Err(_) => sleep(EXPIRATION_PAUSE).await,
+        }
+    }
+}
+
+/// Asks all brokers of a cluster that has been silent for longer than `patience`. Operators and a stop then know of a dead source before
+/// the next listing of its topics.
+pub(super) async fn look_for_life(cluster: &Cluster, contact: &Contact, patience: Duration) {
+    let seen = contact.view();
+    if seen.reachable && seen.since_last_answer > Some(patience) {
+        match cluster.refresh(Topics::Named(Vec::new())).await {
+            Ok(_) => contact.answered(),
+            Err(error) => contact.failed(&error),
         }
     }
 }

@@ -1,6 +1,5 @@
 """The measurements of tests/bench/run, a function for each kind of traffic."""
 
-import json
 import os
 import time
 import urllib.request
@@ -151,7 +150,9 @@ def idle(options, directory):
         say(f"{label:<28}{ours:23.2f}{source:8.1f}{destination:13.1f}{memory_mib(process.pid, 'VmRSS'):7.0f}")
     for broker in pair.source.brokers:
         end(broker, 0)
-    wait_until("a dead source", DEADLINE, lambda: json.loads(get("/api/v1/status"))["mirrors"][0]["source"]["last_error"], 1)
+    begin = time.monotonic()
+    wait_until("a dead source", DEADLINE, lambda: "cluster cannot be reached" in log.read_text(), 0.1)
+    say(f"truemirror finds the source dead after {time.monotonic() - begin:.1f} s")
     begin = time.monotonic()
     checked([pair.programs["truemirror"], "stop", "--server", f"127.0.0.1:{pair.listener_port}", "--mirror", pair.mirror, "--all",
              "--yes"])

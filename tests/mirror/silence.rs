@@ -1,11 +1,12 @@
-//! A source that has records and answers without them, as one does whose tiered storage is late. Must not need such a storage.
+//! A source that answers without its records, or not at all.
 
 use std::time::Duration;
 
+use crate::support::daemon::{Daemon, config};
 use crate::support::kafka::unique;
 use crate::support::pairs::proxied_pair;
 use crate::support::producer::records;
-use crate::support::proxy::{Action, Rule};
+use crate::support::proxy::{Action, Mode, Rule};
 use crate::support::raw::{FETCH, on_fetch_answer};
 use crate::support::status::reason;
 use crate::support::steps::{arrives, end, produce, start};
@@ -50,4 +51,31 @@ async fn an_answer_without_records_is_not_taken_for_a_hole() {
         .await;
     source.proxy().clear();
     arrives(source, destination, &[&topic]).await;
+}
+
+#[tokio::test]
+async fn a_dead_source_is_noticed_before_the_next_listing() {
+    let turn = proxied_pair().await;
+    let (source, destination) = (turn.source, turn.destination);
+    let topic = unique("dead");
+    source.create_topic(&topic, 1, 1, &[]).await;
+    produce(source, &topic, 0, &records(1, 1)).await;
+    let text = config(&source.bootstrap(), &destination.bootstrap(), &[&topic], "");
+    let (often, seldom) = (
+        "metadata_refresh_interval = \"1s\"",
+        "metadata_refresh_interval = \"1h\"",
+    );
+    assert!(text.contains(often), "{text}");
+    let mut daemon = Daemon::start(&text.replace(often, seldom));
+    arrives(source, destination, &[&topic]).await;
+    for (mode, is_reachable) in [(Mode::Refuse, false), (Mode::Pass, true)] {
+        source.proxy().set_mode_of_all(mode);
+        source.proxy().cut_connections(None);
+        let is_shown = |status: &serde_json::Value| {
+            status["mirrors"][0]["source"]["reachable"] == is_reachable
+        };
+        daemon
+            .wait_until("the status follows the source", SOON, is_shown)
+            .await;
+    }
 }
