@@ -1,4 +1,5 @@
-//! The Debian package and the tarball at work on a new system, which `tests/deploy/install` makes. Must not use the program of this build.
+//! The Debian package, the tarball and the result of `cargo install` at work on a new system, which `tests/deploy/install` makes.
+//! Must not use the program of this build.
 
 /// For `tests/run full`: a release build, and a download of Debian.
 mod long {
@@ -11,12 +12,12 @@ mod long {
     use crate::support::steps::{arrives, produce};
 
     #[tokio::test]
-    async fn both_packages_mirror_on_a_new_system() {
+    async fn all_packages_mirror_on_a_new_system() {
         let (source, destination) = shared_pair().await;
         let directory = tempfile::tempdir().unwrap();
         let address = source.bootstrap();
         let by_name = format!("kafka.test:{}", address.rsplit_once(':').unwrap().1);
-        let cases = ["tarball", "debian"].map(|kind| (kind, unique(kind)));
+        let cases = ["tarball", "debian", "cargo"].map(|kind| (kind, unique(kind)));
         for (kind, topic) in &cases {
             source.create_topic(topic, 1, 1, &[]).await;
             produce(source, topic, 0, &records(1, 100)).await;
