@@ -40,6 +40,15 @@ fn is_gone(partition: &Partition, source: &Contact, fault: NoEnds, long_poll: Du
     silence.is_gone()
 }
 
+fn warn_of_silence(mirror: &str, partition: &Partition) {
+    warn!(
+        %mirror, topic = %partition.name.topic, partition = partition.name.partition,
+        mirrored_end_offset = partition.machine.acknowledged_end(),
+        source_high_watermark = partition.logs.source_ends.map(|ends| ends.high_watermark),
+        "stopping while the source does not answer; the copy may lack the last records"
+    );
+}
+
 impl Mirror {
     /// Begins a stop, or goes on with it. STOPPING is in the state topic. This owner or an earlier one wrote it.
     pub(super) fn stop(&mut self, key: PartitionKey) {
@@ -63,6 +72,9 @@ impl Mirror {
                 mirror = %self.name, topic = %partition.name.topic, partition = partition.name.partition,
                 "stopping before the partition was MIRRORING; the copy may lack records of the source"
             );
+        }
+        if !alive && partition.machine.is_positioned() {
+            warn_of_silence(&self.name, partition);
         }
         if copies {
             partition.source_heard_at = Instant::now();
@@ -201,12 +213,7 @@ impl Mirror {
                 self.go_on(key);
             }
             Err(_) if is_gone => {
-                warn!(
-                    mirror = %self.name, topic = %partition.name.topic, partition = partition.name.partition,
-                    mirrored_end_offset = partition.machine.acknowledged_end(),
-                    source_high_watermark = partition.logs.source_ends.map(|ends| ends.high_watermark),
-                    "stopping while the source does not answer; the copy may lack the last records"
-                );
+                warn_of_silence(&self.name, partition);
                 self.drain(key);
             }
             // The partition may have another leader.
