@@ -498,6 +498,8 @@ struct Compared {
     left_out: Vec<Hidden>,
     /// On the way back: the offset of the control record that the stop wrote to the source.
     stopped_at: Option<i64>,
+    /// The same once it was read. A stop without the right to write control records leaves none.
+    fence: Option<i64>,
     /// The next offset of the destination to compare.
     destination_end: i64,
     /// Next offset after the source's last batch.
@@ -510,6 +512,7 @@ impl Compared {
     fn new(compacted: bool, stops: bool, shared: Shared) -> Self {
         Self {
             stopped_at: shared.from_destination.then_some(shared.below),
+            fence: None,
             destination: VecDeque::new(),
             filled: stops.then(VecDeque::new),
             left_out: Vec::new(),
@@ -540,6 +543,9 @@ impl Compared {
         self.source_epoch = batch.leader_epoch;
         let producer_id = batch.producer_id;
         if batch.aborts.is_some() {
+            if self.stopped_at == Some(batch.base_offset) {
+                self.fence = self.stopped_at;
+            }
             self.left_out.retain(|one| one.producer_id != producer_id);
         }
         let is_shown = |record: &Record| {
@@ -605,9 +611,8 @@ impl Compared {
     ) -> Option<AlignFailure> {
         let theirs = destination.as_ref().map(|(record, _)| record);
         // The source never had a record at the offset of its stop, so compaction does not explain its absence.
-        let is_behind_stop =
-            source.is_none() && theirs.map(|record| record.offset) == self.stopped_at;
-        if !is_behind_stop {
+        let is_at_fence = source.is_none() && theirs.map(|record| record.offset) == self.fence;
+        if !is_at_fence {
             self.comparer.compare(source, theirs)?;
         }
         let words = |record: Option<&Record>| record.map_or_else(|| NO_RECORD.to_owned(), describe);

@@ -67,7 +67,15 @@ impl Mirror {
         let states = self.in_order().map(Partition::state);
         let is_news = {
             let shown = self.parts.status.borrow();
-            let mut shown = shown.partitions.iter().map(|partition| partition.state);
+            let owned = shown
+                .partitions
+                .len()
+                .saturating_sub(self.refused_partitions().count());
+            let mut shown = shown
+                .partitions
+                .iter()
+                .take(owned)
+                .map(|partition| partition.state);
             if busy.is_empty() {
                 shown.len() != self.partitions.len()
                     || shown.any(|state| state != PartitionState::Mirroring)
