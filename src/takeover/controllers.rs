@@ -63,7 +63,8 @@ impl Controllers {
             }
         }
         Err(Trouble::Passing(format!(
-            "no controller in destination.takeover.controllers answers {}: {last}",
+            "no controller in destination.takeover.controllers answers {}: {last}; check these addresses and \
+             [destination.takeover.security]",
             R::NAME
         )))
     }

@@ -100,6 +100,11 @@ pub(super) async fn look(cluster: &Cluster, timeout: Duration) -> Result<Surroun
         }
     })?;
     let configs = effective(&configs);
+    let is_set = |key: &str| configs.get(key).is_some_and(|value| !value.is_empty());
+    if is_set("zookeeper.connect") && !is_set("process.roles") {
+        let reason = "the destination uses ZooKeeper, and truncation needs KRaft: set on_divergence = \"recreate\"";
+        return Err(Trouble::Refused(reason.to_owned()));
+    }
     let listener = BrokerListener::of(|key| configs.get(key).cloned()).map_err(Trouble::Refused)?;
     let request = ApiVersionsRequest {
         client_software_name: "truemirror".into(),

@@ -4,6 +4,7 @@ mod compacted;
 mod kills;
 mod large;
 mod pauses;
+mod refusals;
 mod secured;
 
 use super::*;
