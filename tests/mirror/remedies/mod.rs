@@ -11,7 +11,7 @@ use crate::state_cases::proxied_pair;
 use crate::support::checker::{CheckOptions, assert_equal};
 use crate::support::daemon::{Daemon, config};
 use crate::support::kafka::{shared_pair, unique};
-use crate::support::operate::{delete_when_restored, done};
+use crate::support::operate::{check, delete_when_restored, done};
 use crate::support::poll_until;
 use crate::support::producer::records;
 use crate::support::proxy::Mode;
@@ -138,4 +138,16 @@ async fn what_a_silent_source_holds_is_not_known_and_a_silent_destination_holds_
     // A process that takes too long for it does not end well.
     end(&mut daemon).await;
     destination.proxy().set_mode_of_all(Mode::Pass);
+}
+
+#[tokio::test]
+async fn check_says_that_a_schema_registry_does_not_start_on_a_copy() {
+    let (source, destination) = shared_pair().await;
+    let topic = case::filled(source, &[("cleanup.policy", "compact")]).await;
+    let file = tempfile::NamedTempFile::new().unwrap();
+    let text = config(&source.bootstrap(), &destination.bootstrap(), &[&topic], "");
+    std::fs::write(file.path(), text).unwrap();
+    let (_, printed) = check(file.path(), &["--json"]).await;
+    let words = format!("schema registries and Kafka Connect do not start on them: {topic}");
+    assert!(printed.contains(&words), "{printed}");
 }
