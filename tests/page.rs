@@ -168,7 +168,7 @@ async fn names_and_reasons_are_text_whatever_they_contain() {
         &format!("<b>{shown}: 1 partition FAILED</b>"),
         &format!("differ at offset 17: {shown}"),
         &format!("Mirror eu-to-us, groups: group {shown}"),
-        "stop the program (the reason names its producer id), then mirror the topic again",
+        "stop that program, then mirror the topic again",
         "not tried again until truemirror recover --mirror eu-to-us --topics '",
         &format!("{shown}={shown}"),
     ] {
@@ -189,7 +189,7 @@ async fn a_dead_source_is_said_with_the_remedy() {
     let page = opened(status, Access::default(), "").await;
     assert_eq!(
         text(&page, "headline"),
-        "0 of 10 partitions mirror: the source does not answer. If you failed over now, at least 500 records would be missing."
+        "0 of 10 partitions mirror: the source does not answer. If you failed over now, records written in the last 2m 5s would be missing (at least 500)."
     );
     for words in [
         "Mirror eu-to-us: the source has not answered for 2m 5s: connection refused.",

@@ -57,7 +57,7 @@ function obstaclesOf(status, partitions, now) {
   if (!answers(destination)) {
     add(
       `The destination ${silence(destination)}${error(destination)}. This process copies nothing.`,
-      "check the brokers and the network with `truemirror check`. Mirroring continues by itself",
+      "check the brokers and the network with `truemirror check`. Mirroring resumes when the cluster answers",
       true,
     );
   }
@@ -66,7 +66,7 @@ function obstaclesOf(status, partitions, now) {
     if (!answers(mirror.source)) {
       add(
         `Mirror ${mirror.name}: the source ${silence(mirror.source)}${error(mirror.source)}.`,
-        "find out if the source is down or only unreachable from here (`truemirror check`). Mirroring continues by itself. " +
+        "find out if the source is down or only unreachable from here (`truemirror check`). Mirroring resumes when the cluster answers. " +
           `If the source stays down, fail over: \`truemirror stop --mirror ${name} --all\` makes the copies writable. This is one-way`,
         true,
       );
@@ -101,7 +101,7 @@ function obstaclesOf(status, partitions, now) {
   for (const { sidecar, age_seconds } of status.missing) {
     if (group.members.some((member) => member.sidecar === sidecar)) continue;
     add(
-      `Process ${sidecar} is missing: it left ${ago(age_seconds)}. The other processes do its work.`,
+      `Process ${sidecar} is missing: it left ${ago(age_seconds)}. Its work has gone to ${group.members.length === 1 ? "the last process" : `${count(group.members.length)} other processes`}.`,
       "start it again. If you removed it on purpose, do nothing: this entry goes after six hours",
     );
   }

@@ -12,7 +12,7 @@ function notes(partitions) {
   return [
     undecided ? element("p", {}, `${plural(undecided, "more record")} wait for open transactions of the source.`) : null,
     failed
-      ? element("p", {}, marked(`FAILED partitions can lack more records. \`truemirror stop --dry-run --mirror ${quoted(failed.mirror)} --all\` counts them.`))
+      ? element("p", {}, marked(`A FAILED partition also lacks all records since its failure. \`truemirror stop --dry-run --mirror ${quoted(failed.mirror)} --all\` counts them and changes nothing.`))
       : null,
   ];
 }
@@ -40,10 +40,9 @@ function failure({ key, first, indexes }, status, remedies) {
   const numbers = indexes.length > 12 ? `${indexes.slice(0, 12).join(", ")}, ...` : indexes.join(", ");
   const again = remedy.includes("mirror the topic again")
     ? element(
-        "details",
+        "div",
         {},
-        element("summary", {}, `Commands that mirror ${first.topic} again`),
-        element("p", {}, "This deletes the copy and copies the topic from the beginning:"),
+        element("p", {}, `These commands delete ${first.topic} at the destination and copy it from the beginning:`),
         element("pre", {}, mirrorAgain(first, status).join("\n")),
       )
     : null;
@@ -54,14 +53,14 @@ function failure({ key, first, indexes }, status, remedies) {
       "p",
       {},
       element("b", {}, `${first.topic}: ${plural(indexes.length, "partition")} FAILED`),
-      ` (${numbers}), mirror ${first.mirror}`,
+      ` (partition${indexes.length === 1 ? "" : "s"} ${numbers}), mirror ${first.mirror}`,
     ),
     cause ? element("p", {}, "Cause: ", marked(cause), ".") : null,
     element("p", {}, element("b", {}, "Remedy: "), marked(remedy), "."),
     again,
     element("p", { class: "reason quiet" }, "Reason: ", withCommand(first.reason ?? "no reason is known", first)),
     first.owner
-      ? element("p", { class: "quiet" }, "Retry: ", first.permanent ? ["not tried again until ", element("code", {}, recover(first))] : retryInWords(first), ".")
+      ? element("p", { class: "quiet" }, "Retry: ", first.permanent && !again ? ["not tried again until ", element("code", {}, recover(first))] : retryInWords(first), ".")
       : null,
   );
 }
@@ -95,7 +94,7 @@ function mirrorSection(mirror, status, partitions, history, choices, now) {
         "li",
         {},
         compared.length
-          ? `copies compared and equal: ${count(compared.length)} of ${plural(own.length, "partition")}, the oldest ${ago(oldest)}`
+          ? `copies compared and equal: ${plural(compared.length, "partition")} so far, the oldest ${ago(oldest)}`
           : "copies compared and equal: none yet",
       ),
       tasks,
@@ -106,6 +105,7 @@ function mirrorSection(mirror, status, partitions, history, choices, now) {
 /** A button for each state that there is. */
 function legend(partitions, chosen) {
   const counts = countStates(partitions);
+  const stalled = partitions.filter(isStalled).length;
   return Object.keys(STATES)
     .filter((state) => counts[state] || state === chosen)
     .map((state) =>
@@ -113,7 +113,7 @@ function legend(partitions, chosen) {
         "button",
         { type: "button", "data-state": state, "aria-pressed": String(state === chosen), title: STATES[state], "data-key": state },
         element("i", { class: `swatch ${state}` }),
-        `${count(counts[state] ?? 0)} ${state}`,
+        `${count(counts[state] ?? 0)} ${state}${state === "MIRRORING" && stalled ? `, ${count(stalled)} of them wait` : ""}`,
       ),
     );
 }
@@ -124,7 +124,7 @@ function details(one, status, remedies, now) {
   const owner = one.owner === status.sidecar ? `${one.owner} (this process)` : (one.owner ?? "unknown");
   const figure = (number) => (isKnown(number) ? String(number) : one.state === "STOPPED" ? "-" : "unknown");
   const rows = [
-    ["State", `${one.state}: ${one.state === "MIRRORING" && !one.mirrors ? silenceInWords(one, "it") : STATES[one.state]}`],
+    ["State", `${one.state}: ${isStalled(one) ? silenceInWords(one, "it") : STATES[one.state]}`],
     ["Reason", reasonInWords(one)],
     ["Remedy", one.state === "FAILED" ? marked(remedyOf(one.reason ?? "", remedies).remedy) : ""],
     ["Owner", owner],
@@ -159,7 +159,7 @@ function table(partitions, limit) {
     ["Destination offset", "figure", (one) => figure(one, one.destination_high_watermark)],
     ["Lag", "figure", (one) => figure(one, one.lag_records, count)],
     ["Seconds", "figure", (one) => figure(one, one.lag_seconds, (seconds) => seconds.toFixed(1))],
-    ["State", "name", (one) => element("span", { class: `word ${one.state}` }, one.state)],
+    ["State", "name", (one) => element("span", { class: isStalled(one) ? "quiet" : `word ${one.state}` }, one.state)],
     ["Verified", "name", verifiedInWords],
     ["Reason", null, reasonInWords],
   ];

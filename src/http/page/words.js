@@ -69,6 +69,8 @@ function partitionsOf(status) {
   });
 }
 
+const isStalled = (one) => one.state === "MIRRORING" && !one.mirrors;
+
 /** Why a partition is MIRRORING and does not count as mirroring. */
 function silenceInWords(one, subject) {
   if (!one.destinationAnswers) return "the destination does not answer";
@@ -108,7 +110,7 @@ function mirrorsInWords(partitions) {
   const mirroring = partitions.filter((one) => one.mirrors).length;
   const others = partitions.filter((one) => one.state !== "STOPPED" && one.state !== "MIRRORING");
   const rest = others.length ? `; ${statesInWords(others)}` : "";
-  const silent = partitions.find((one) => one.state === "MIRRORING" && !one.mirrors);
+  const silent = partitions.find(isStalled);
   const why = silent ? `: ${silenceInWords(silent, "the rest")}` : "";
   return `${count(mirroring)} of ${plural(total, "partition")} mirror${why}${rest}.`;
 }
@@ -121,7 +123,8 @@ function lossInWords(partitions) {
   const when = isGone ? "If you failed over now" : "If the source died now";
   // Nobody can count the records of a silent source, but the age of the copy is known.
   const isAgeKnown = partitions.every((one) => one.state === "STOPPED" || (one.state === "MIRRORING" && isKnown(one.lag_seconds)));
-  if (isGone && isAgeKnown && !lag.records) return `${when}, records written in the last ${duration(lag.seconds)} would be missing.`;
+  const least = lag.records ? ` (at least ${count(lag.records)})` : "";
+  if (isGone && isAgeKnown) return `${when}, records written in the last ${duration(lag.seconds)} would be missing${least}.`;
   if (lag.isMinimum && !lag.records) return `${when}, an unknown number of records would be missing.`;
   if (!lag.records) return `${when}, no record would be missing.`;
   return `${when}, ${lagWithTime(lag)} would be missing.`;
@@ -170,6 +173,7 @@ function retryInWords(one) {
 /** Why the partition is where it is. */
 function reasonInWords(one) {
   const parts = [withCommand(one.reason ?? WAITS[one.state] ?? "", one), retryInWords(one)];
+  if (isStalled(one)) parts.unshift(silenceInWords(one, "it"));
   if (one.state !== "FAILED" && one.undecided_records > 0) {
     parts.push(`${plural(one.undecided_records, "record")} wait for open transactions of the source`);
   }
@@ -178,7 +182,7 @@ function reasonInWords(one) {
 
 /** Up to which offset the copy was compared and is equal. */
 const verifiedInWords = (one) =>
-  isKnown(one.verified_offset) ? `${one.verified_offset} (${ago(one.last_verified_seconds)})` : "-";
+  isKnown(one.verified_offset) ? `to offset ${one.verified_offset} (${ago(one.last_verified_seconds)})` : "-";
 
 /** The reason of the partition names the producer and the command that aborts it. */
 const transactionInWords = (open, now) =>
