@@ -144,7 +144,7 @@ bind = "127.0.0.1:{self.http_port}"
 [[mirror]]
 name = "{self.mirror}"
 [mirror.source]
-bootstrap_servers = ["{source}"]
+bootstrap_servers = {json.dumps(source.split(","))}
 [mirror.source.security]
 {security}
 [mirror.topics]

@@ -126,8 +126,11 @@ def idle(options, directory):
     process, log = pair.start("truemirror", "idle-.*")
 
     def seconds_until(word, times):
+        def is_logged():
+            assert process.poll() is None, f"truemirror ended; see {log}"
+            return log.read_text().count(f": {word} mirror=") >= times
         begin = time.monotonic()
-        wait_until(f"{times} lines with {word}", DEADLINE, lambda: log.read_text().count(f": {word} mirror=") >= times, 0.05)
+        wait_until(f"{times} lines with {word}", DEADLINE, is_logged, 0.1)
         return time.monotonic() - begin
 
     def get(path, encoding="identity"):
