@@ -1,7 +1,8 @@
 //! A state topic that has lost its beginning, has transactions of other programs, or cannot be read.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
+use tokio::time::Instant;
 use truemirror::domain::state::DesiredState;
 use truemirror::domain::state_log::{StateKey, StateValue, TopicValue};
 
