@@ -8,6 +8,8 @@ use std::time::Duration;
 use super::drill::is_of_drill;
 use super::rescue::is_rescue_topic;
 use crate::domain::align::Shared;
+use crate::domain::state::PartitionState;
+use crate::domain::state_log::PartitionValue;
 use crate::domain::types::TopicId;
 
 /// The topics of one mirror, for the data path.
@@ -50,6 +52,8 @@ pub struct TopicEntry {
     pub shared: Vec<Shared>,
     /// New partitions of the source that the destination refuses to create.
     pub refused: Option<RefusedPartitions>,
+    /// By partition: the state epoch at which the topic failed for good.
+    pub failed_at: Vec<i32>,
 }
 
 /// Partitions that only the source has. No process owns them, so the mirror's coordinator shows them as FAILED.
@@ -62,6 +66,15 @@ pub struct RefusedPartitions {
 }
 
 impl TopicEntry {
+    /// True if an operator has recovered the partition after the topic failed for good.
+    pub fn is_recovered(&self, partition: i32, value: &PartitionValue) -> bool {
+        let place = usize::try_from(partition).ok();
+        let failed_at = place.and_then(|place| self.failed_at.get(place));
+        value.previous_state == PartitionState::Failed
+            && value.state != PartitionState::Failed
+            && failed_at.is_some_and(|epoch| value.state_epoch > *epoch)
+    }
+
     /// The records that both logs of a partition have from an earlier copy.
     pub fn shared(&self, partition: i32) -> Shared {
         let place = usize::try_from(partition).ok();

@@ -114,6 +114,7 @@ impl Mirror {
             // The write on its way comes first.
             Next::Write(_) if !partition.recorded.is_settled() => {}
             Next::Write(state) => self.save(key, to(state)),
+            Next::WriteFailure if self.awaits_new_verdict(partition) => {}
             Next::WriteFailure => {
                 if let Some(failure) = partition.life.failure() {
                     let write = failed(&failure.reason, None);

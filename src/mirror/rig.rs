@@ -114,6 +114,7 @@ pub(super) fn parts(
         }),
         shared: Vec::new(),
         refused: None,
+        failed_at: Vec::new(),
     };
     let set = TopicSet {
         topics: BTreeMap::from([("t".into(), entry)]),

@@ -167,6 +167,14 @@ impl Mirror {
         self.effects.push_back((key, partition.generation, effect));
     }
 
+    /// True if a recover is newer than the failure of the topic. `sync` then checks the topic again, and FAILED would undo the recover.
+    pub(super) fn awaits_new_verdict(&self, partition: &Partition) -> bool {
+        let (name, value) = (&partition.name, &partition.recorded.value);
+        let entry = self.topics.topics.get(&name.topic);
+        !partition.life.works()
+            && entry.is_some_and(|entry| entry.is_recovered(name.partition, value))
+    }
+
     /// Fails a partition because its topic cannot be mirrored, unless it has this failure already or is to be stopped.
     fn fail_with_topic(&mut self, key: PartitionKey, reason: String, is_permanent: bool) {
         let news = self.partitions.get(&key).is_some_and(|partition| {
@@ -176,6 +184,7 @@ impl Mirror {
                 .wish
                 .is_some_and(|wish| wish.desired != DesiredState::Stopped)
                 && known.is_none_or(|failure| failure.reason != reason)
+                && !(is_permanent && self.awaits_new_verdict(partition))
         });
         if news {
             self.fail(key, "topic", reason, Cause::Topic { is_permanent });
@@ -229,12 +238,10 @@ impl Mirror {
         }
         let known = partition.life.failure();
         let first = attempt == 0 && known.is_none_or(|known| known.reason != reason);
-        // A recover can overtake the write of a new reason. It must not be undone by that write.
-        let written = partition.recorded.value.has_failed_for_good();
         partition.end_work(Life::Failed(Failure {
             reason: reason.clone(),
             way_out,
-            written,
+            written: false,
         }));
         let name = partition.name.clone();
         let passes_with_topic = cause
@@ -317,27 +324,38 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_recover_that_overtakes_a_new_reason_stays_in_force() {
-        let mut rig = Rig::new();
-        let key = rig.own(PartitionState::Mirroring, PartitionState::Failed);
-        rig.partition(key).recorded.value.retry_attempt = -1;
-        for entry in Arc::make_mut(&mut rig.mirror.topics).topics.values_mut() {
-            entry.gate = TopicGate::Failed {
-                reason: "deleted".to_owned(),
-                permanent: true,
+    async fn only_a_later_failure_of_the_topic_undoes_a_recover() {
+        // The recover has state epoch 5. It may overtake the owner's write of the new reason.
+        for (failed_at, overtakes, is_undone) in [
+            (4, true, false),
+            (4, false, false),
+            (5, true, true),
+            (5, false, true),
+        ] {
+            let mut rig = Rig::new();
+            let key = rig.own(PartitionState::Mirroring, PartitionState::Failed);
+            rig.partition(key).recorded.value.retry_attempt = -1;
+            rig.mirror.decide(key);
+            for entry in Arc::make_mut(&mut rig.mirror.topics).topics.values_mut() {
+                entry.failed_at = vec![failed_at];
+                entry.gate = TopicGate::Failed {
+                    reason: "deleted".to_owned(),
+                    permanent: true,
+                };
+            }
+            if overtakes {
+                rig.mirror.start(key);
+                rig.mirror.save_all();
+            }
+            let recovered = PartitionValue {
+                state: PartitionState::LogTruncation,
+                previous_state: PartitionState::Failed,
+                state_epoch: 5,
+                ..PartitionValue::default()
             };
+            rig.mirror.state_read(key, Ok(Some(recovered)));
+            let writes = !rig.partition(key).recorded.is_settled();
+            assert_eq!(writes, is_undone, "{failed_at}, {overtakes}");
         }
-        rig.mirror.start(key);
-        rig.mirror.save_all();
-        let recovered = PartitionValue {
-            state: PartitionState::LogTruncation,
-            previous_state: PartitionState::Failed,
-            ..PartitionValue::default()
-        };
-        rig.mirror.state_read(key, Ok(Some(recovered)));
-        assert!(
-            rig.partition(key).recorded.is_settled(),
-            "FAILED is not written again"
-        );
     }
 }

@@ -379,6 +379,7 @@ async fn who_does_not_hold_topics_sees_too_when_the_source_keeps_deletions_for_a
         }),
         shared: Vec::new(),
         refused: None,
+        failed_at: Vec::new(),
     };
     let topics = [(&*changed, held(60)), (&*same, held(7))];
     let topics = topics.map(|(topic, entry)| (Arc::from(topic), entry));

@@ -587,7 +587,7 @@ impl Keeper {
         let failed_at = news.then(|| self.partitions_of(name));
         if let Some(topic) = self.topics.get_mut(name) {
             if let Some(values) = failed_at {
-                topic.failed_at = values.iter().map(|value| value.state_epoch).collect();
+                topic.entry.failed_at = values.iter().map(|value| value.state_epoch).collect();
             }
             topic.entry.gate = TopicGate::Failed { reason, permanent };
         }

@@ -147,6 +147,7 @@ impl Keeper {
                         gate: TopicGate::Unheld,
                         shared: Vec::new(),
                         refused: None,
+                        failed_at: Vec::new(),
                     });
                     // A topic that failed for good is not begun anew, whatever topic has its name at the destination by now.
                     topic.ready = failed > 0 && !value.destination_topic_id.is_zero();
@@ -296,9 +297,9 @@ impl Keeper {
             let failing = |value: &PartitionValue| value.state == PartitionState::Failed;
             let blamed = found.iter().any(failing);
             // If the operator is quick, this process sees the failure and the recovery at the same time.
-            let answered = found.iter().zip(&topic.failed_at).any(|(value, at)| {
-                value.previous_state == PartitionState::Failed && value.state_epoch > *at
-            });
+            let answered = (0..)
+                .zip(&found)
+                .any(|(index, value)| topic.entry.is_recovered(index, value));
             // A recovery counts only if the state topic had the failure before.
             if !blamed && (topic.blamed || answered) {
                 forgiven.push(name);

@@ -37,6 +37,7 @@ impl Keeper {
                 gate: TopicGate::Unheld,
                 shared: Vec::new(),
                 refused: None,
+                failed_at: Vec::new(),
             })
         });
         if !topic.ready {

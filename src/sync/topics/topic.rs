@@ -23,8 +23,6 @@ pub(super) struct Topic {
     pub(super) deleted: bool,
     /// The state topic has shown a FAILED partition since the topic failed for good.
     pub(super) blamed: bool,
-    /// State epochs of its partitions when it failed for good. A recovery by an operator has later ones.
-    pub(super) failed_at: Vec<i32>,
     /// State epoch of the record by which the topic was last restored. The same record must not restore it again.
     pub(super) restored_by: Option<i32>,
     /// The last reason that was logged.
@@ -45,7 +43,6 @@ impl Topic {
             recreating: false,
             deleted: false,
             blamed: false,
-            failed_at: Vec::new(),
             restored_by: None,
             said: None,
         }
