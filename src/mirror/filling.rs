@@ -126,7 +126,13 @@ impl Mirror {
         };
         let is_new = partition.is_new();
         let (offsets, start) = match partition.life.beginning(cursor, &partition.logs, is_new) {
-            Beginning::Record => return true,
+            Beginning::Record => {
+                // A prefix may be gone although the answer to its removal was lost.
+                if let Life::Aligning { prefix, .. } = &mut partition.life {
+                    *prefix = None;
+                }
+                return true;
+            }
             Beginning::Gap { end_offset } => return self.gap(key, end_offset),
             Beginning::Prefix {
                 offsets,
@@ -531,4 +537,23 @@ fn forecast(spent: Duration, done: i64, left: i64) -> String {
     let left = f64::from(u32::try_from(left).unwrap_or(u32::MAX));
     let seconds = Duration::try_from_secs_f64((per_offset * left).ceil()).unwrap_or_default();
     format!(", about {}", humantime::format_duration(seconds))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::mirror::rig::Rig;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_comparison_that_finds_the_prefix_removed_ends_it() {
+        let mut rig = Rig::new();
+        let key = rig.own(PartitionState::Unknown, PartitionState::LogTruncation);
+        rig.mirror.start(key);
+        rig.align(key, 4);
+        for (destination_start, has_prefix) in [(0, true), (4, false)] {
+            rig.partition(key).logs.compared(4, destination_start);
+            assert!(rig.mirror.bridge(key));
+            assert_eq!(rig.partition(key).life.prefix().is_some(), has_prefix);
+        }
+    }
 }
