@@ -5,7 +5,7 @@ use crate::domain::state::{DesiredState, PartitionState};
 use crate::domain::state_log::{Doubts, PartitionValue};
 use crate::domain::types::TopicId;
 
-/// What the state topic wants of a topic.
+/// The orders for a topic in the state topic.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Wish {
     /// The state that the operator wants.
@@ -35,7 +35,7 @@ impl Recorded {
         !self.writing && self.wanted.is_none()
     }
 
-    /// The known doubts about the copy, with those that are not written yet.
+    /// The known doubts about the copy, written or not.
     pub(super) fn doubts(&self) -> Doubts {
         let waiting = self.wanted.as_ref().and_then(|write| write.doubts);
         waiting.unwrap_or(self.value.doubts)

@@ -66,7 +66,7 @@ class Pair:
             f"partitions, codec {options.codec}; destination: {options.brokers} brokers, acks={options.acks}")
         self.digest = self.source.digest(TOPIC)
         self.copy("limit")
-        self.copy("truemirror")
+        self.copy("truemirror", "warm-up")
 
     def copy(self, name, case=None):
         """Copies the source topic into a new topic. Kafka's consumer checks truemirror's first copy of each case."""

@@ -149,11 +149,13 @@ mod long {
             ["one", "other"].map(|name| Daemon::start(&member(&config, name, "")));
         wait_shared(&mut [&mut one, &mut other], 4).await;
         wait_for_a_sample(&mut one).await;
-        shows(&mut one, WELL, "Lag of process one").await;
+        let page = shows(&mut one, WELL, "Lag of process one").await;
+        assert_eq!(text(&page, "headline"), WELL);
 
         other.kill();
         wait_mirroring(&mut [&mut one], 4).await;
         wait_for_a_sample(&mut one).await;
-        shows(&mut one, WELL, "Process other is missing").await;
+        let page = shows(&mut one, WELL, "Process other is missing").await;
+        assert_eq!(text(&page, "headline"), WELL);
     }
 }
