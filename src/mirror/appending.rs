@@ -488,7 +488,7 @@ impl Mirror {
                     if is_backlog {
                         draft.backlog_bytes = draft.backlog_bytes.saturating_add(span.size_bytes);
                     }
-                    partition.queue.send();
+                    partition.queue.send(Instant::now());
                     if partition
                         .queue
                         .next_span()

@@ -28,6 +28,9 @@ const PROBE_PATIENCE: Duration = Duration::from_secs(5);
 /// A lag may be overstated by this much, because both ends are read at different times.
 const SURELY_BEHIND: Duration = Duration::from_secs(2);
 
+/// Fillers follow a batch within this time without a check of the log, which would cost each small transaction another request.
+const RIGHT_AFTER: Duration = Duration::from_millis(100);
+
 /// From this width on, the progress of a hole is shown, because filling takes a while.
 const WIDE: i64 = 10_000;
 
@@ -210,7 +213,13 @@ impl Mirror {
         if partition.recorded.may_lack_gap() {
             return;
         }
-        let effect = partition.machine.fill(hole.end_offset);
+        let is_late = partition
+            .queue
+            .sent_at
+            .is_some_and(|at| at.elapsed() > RIGHT_AFTER);
+        // No comparison would find a filler in place of a record that the source has removed.
+        let is_gap = Some(hole.first_offset) < partition.logs.source_start;
+        let effect = partition.machine.fill(hole.end_offset, is_late || is_gap);
         if partition.machine.is_filling() {
             partition.queue.begin_hole(Instant::now());
         }
@@ -542,6 +551,7 @@ fn forecast(spent: Duration, done: i64, left: i64) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::domain::append::{DRAIN, EndRead, FillAnswer};
     use crate::mirror::rig::Rig;
 
     #[tokio::test(start_paused = true)]
@@ -554,6 +564,45 @@ mod tests {
             rig.partition(key).logs.compared(4, destination_start);
             assert!(rig.mirror.bridge(key));
             assert_eq!(rig.partition(key).life.prefix().is_some(), has_prefix);
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn late_fillers_and_fillers_of_a_gap_need_a_whole_and_replicated_log() {
+        // ms since the last batch, start of the source's log, end and high watermark of the copy
+        for (case, since_batch, source_start, log_end_offset, high_watermark, is_filled) in [
+            ("right after the batch", 0, 0, 11, 8, true),
+            ("late", 200, 0, 11, 11, true),
+            ("late, followers lag", 200, 0, 11, 8, false),
+            ("late, records are lost", 200, 0, 8, 8, false),
+            ("gap", 0, 12, 11, 11, true),
+            ("gap, followers lag", 0, 12, 11, 8, false),
+            ("gap, records are lost", 0, 12, 8, 8, false),
+        ] {
+            let mut rig = Rig::new();
+            let key = rig.mirroring(10);
+            // The first hole gets the fence.
+            rig.partition(key).push_hole(11, LeaderEpoch::NONE);
+            rig.begin_fill(key);
+            rig.pass_at_once(DRAIN);
+            rig.end_read(key, 10);
+            rig.filled(key, FillAnswer::Written);
+            rig.end_read(key, 11);
+
+            let partition = rig.partition(key);
+            partition.queue.sent_at = Some(Instant::now() - Duration::from_millis(since_batch));
+            partition.logs.source_start = Some(source_start);
+            partition.push_hole(12, LeaderEpoch::NONE);
+            let hole = partition.queue.next_hole().unwrap();
+            rig.mirror.fill(key, hole);
+            let machine = &mut rig.partition(key).machine;
+            let _next = machine.end_read(EndRead {
+                leader_epoch: LeaderEpoch(1),
+                log_end_offset,
+                high_watermark,
+            });
+            let _next = machine.filled(FillAnswer::Written);
+            assert_eq!(machine.acknowledged_end() == 12, is_filled, "{case}");
         }
     }
 }

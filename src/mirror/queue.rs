@@ -113,6 +113,8 @@ pub(super) struct Queue {
     /// Batches that were sent and not answered. They count for the metrics and for the memory.
     in_flight: VecDeque<Queued>,
     flow: Flow,
+    /// When the last batch was sent.
+    pub(super) sent_at: Option<Instant>,
     /// The next offset to fetch.
     pub(super) reading: Reading,
     /// The source's epoch of the batch before the append machine's cursor.
@@ -131,6 +133,7 @@ impl Queue {
             bytes: 0,
             in_flight: VecDeque::new(),
             flow: Flow::Free,
+            sent_at: None,
             reading: Reading::at(0, LeaderEpoch::NONE),
             cursor_epoch,
             left_out: Vec::new(),
@@ -240,7 +243,8 @@ impl Queue {
     }
 
     /// Moves the first batch to the batches in flight.
-    pub(super) fn send(&mut self) {
+    pub(super) fn send(&mut self, now: Instant) {
+        self.sent_at = Some(now);
         self.flow = Flow::Free;
         if let Some(Next::Batch(queued)) = self.pop() {
             self.cursor_epoch = queued.batch.header.partition_leader_epoch;

@@ -2,6 +2,11 @@
 //!
 //! Control batches have no sequence, so the broker cannot refuse a late or repeated one. That is why only the owner of a partition fills,
 //! no other request of the partition is in flight meanwhile, and the result is read from the log.
+//!
+//! With acks=1 a leader can lose acknowledged records, and fillers would take their offsets. So fillers follow a batch at once, before its
+//! broker can be deposed and elected again, or they wait until the log is replicated.
+
+use std::time::Duration;
 
 use super::{
     AppendFailure, AppendMachine, Effect, EndRead, FillAnswer, Phase, ProducerEpoch, ResumeCause,
@@ -16,7 +21,8 @@ const FILLERS_PER_REQUEST: i64 = 5_000;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum FillStep {
-    /// Checks that the log ends at the cursor, before (`false`) and after (`true`) the silence.
+    /// Checks that the log ends at the cursor, before (`false`) and after (`true`) the silence. The second check also waits for the
+    /// followers.
     Checking { silent: bool },
     /// Waits for the end of the silence, in which late requests may arrive.
     Silence,
@@ -28,17 +34,19 @@ pub(super) enum FillStep {
 
 impl AppendMachine {
     /// Fills the hole from the cursor up to `hole_end` with control batches. Only the owner of a partition may call this. Returns `None` if
-    /// a batch is in flight, or the machine is not ready.
-    pub fn fill(&mut self, hole_end: i64) -> Effect {
+    /// a batch is in flight, or the machine is not ready. Behind a fence, the machine reads the log first only if it `must_check`.
+    pub fn fill(&mut self, hole_end: i64, must_check: bool) -> Effect {
         if self.phase != Phase::Ready || !self.in_flight.is_empty() || hole_end <= self.cursor {
             return Effect::None;
         }
-        if self.fenced {
+        if self.fenced && !must_check {
             return self.send_fillers(hole_end);
         }
         self.phase = Phase::Filling {
             hole_end,
-            step: FillStep::Checking { silent: false },
+            step: FillStep::Checking {
+                silent: self.fenced,
+            },
             ends: false,
         };
         Effect::ReadEnd
@@ -48,7 +56,7 @@ impl AppendMachine {
     /// was sent before. Returns `None` as [`AppendMachine::fill`] does.
     pub fn fence(&mut self) -> Effect {
         self.fenced = false;
-        self.fill(self.cursor.saturating_add(1))
+        self.fill(self.cursor.saturating_add(1), true)
     }
 
     /// Ends the filling of a hole early. Fillers in flight are still counted, and reported as acknowledged, even if there are none.
@@ -108,6 +116,15 @@ impl AppendMachine {
             .min(FILLERS_PER_REQUEST)
     }
 
+    fn check_after(&mut self, pause: Duration, hole_end: i64) -> Effect {
+        self.phase = Phase::Filling {
+            hole_end,
+            step: FillStep::Silence,
+            ends: false,
+        };
+        self.wait(pause)
+    }
+
     fn send_fillers(&mut self, hole_end: i64) -> Effect {
         self.phase = Phase::Filling {
             hole_end,
@@ -143,14 +160,11 @@ impl AppendMachine {
         match step {
             FillStep::Checking { .. } if found != self.cursor => self.doubt_fill(),
             FillStep::Checking { .. } if ends => self.filled_up_to(found, hole_end, ends),
-            FillStep::Checking { silent: false } => {
-                self.phase = Phase::Filling {
-                    hole_end,
-                    step: FillStep::Silence,
-                    ends,
-                };
-                self.wait(self.config.drain)
+            FillStep::Checking { silent: false } => self.check_after(self.config.drain, hole_end),
+            FillStep::Checking { .. } if end.high_watermark < found => {
+                self.check_after(self.config.first_pause, hole_end)
             }
+            FillStep::Checking { .. } if self.fenced => self.send_fillers(hole_end),
             FillStep::Checking { silent: true } => {
                 if self.epoch.0 >= LAST_PRODUCER_EPOCH {
                     return self.fail(AppendFailure::EpochsUsedUp(self.epoch.0));

@@ -590,7 +590,7 @@ impl World {
             let effect = if fences {
                 machine.fence()
             } else {
-                machine.fill(end)
+                machine.fill(end, self.dice.chance(30))
             };
             return self.take_effect(writer, effect);
         }
