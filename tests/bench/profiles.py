@@ -67,17 +67,18 @@ def catch_up(options, directory):
     for _ in range(20_000):
         client.produce("own", 0, batch)
     pair.fill()
-    latencies = {}
+    quiet, latencies = [], {}
 
     def copy(name):
+        # The speed of a shared machine changes within minutes, so each copy has a part of the baseline right before it.
+        probe = Probe(producer(port, "own", 200))
+        time.sleep(options.seconds / options.runs / len(options.only))
+        quiet.extend(took for _, took in probe.end())
         probe = Probe(producer(port, "own", 200))
         result = pair.copy(name)
         latencies.setdefault(name, []).extend(took for at, took in probe.end() if result.first_at <= at <= result.last_at)
         return result
     table(options.runs, {name: lambda name=name: copy(name) for name in options.only})
-    probe = Probe(producer(port, "own", 200))
-    time.sleep(options.seconds)
-    quiet = [took for _, took in probe.end()]
     say(f"{'own producer':<22}  median ms   p99 ms   p99 / no copy")
     for label, some in {"no copy": quiet, **latencies}.items():
         p99 = milliseconds(some, 0.99)
