@@ -59,9 +59,11 @@ impl ProduceLane {
         partition.listed = true;
         let is_behind = partition.unfetched() > 0 || partition.queue.bytes() > BACKLOG_BYTES;
         match partition.queue.front() {
-            // A failover does not back off.
+            // Thousands of small backlogs strain a broker as a large backlog does. A failover does not back off.
             Some(Next::Batch(first))
-                if is_behind && partition.is_copied() && partition.life.prefix().is_none() =>
+                if (is_behind || first.held.is_backlog)
+                    && partition.is_copied()
+                    && partition.life.prefix().is_none() =>
             {
                 self.behind.insert((first.held.serial, key));
             }

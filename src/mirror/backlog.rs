@@ -184,6 +184,39 @@ mod tests {
         }
     }
 
+    /// The source answers the request for a backlog that begins at offset 20.
+    fn answer_turn(rig: &mut Rig, key: PartitionKey, outcome: FetchOutcome) {
+        let source = &rig.partition(key).source;
+        let ended = Ended {
+            key: source.fetcher.unwrap(),
+            lane: Lane::Fetch(99),
+            fetcher: Fetcher::without_session(),
+            wanted: vec![Asked {
+                key,
+                offset: 20,
+                epoch: source.epoch,
+            }],
+            took: Duration::from_secs(1),
+            outcome: Ok(outcome),
+        };
+        rig.hear(Event::Fetched(Box::new(ended)));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_small_backlog_backs_off_and_a_small_answer_of_the_long_poll_does_not() {
+        for is_backlog in [false, true] {
+            let mut rig = Rig::new();
+            let key = rig.mirroring(20);
+            match is_backlog {
+                true => answer_turn(&mut rig, key, with(20, 40)),
+                false => rig.fetched(key, with(20, 40)),
+            }
+            let lane = &rig.mirror.lanes[&rig.mirror.lane_of(key).unwrap()];
+            assert!(!lane.is_empty());
+            assert_eq!(lane.listed.is_empty(), is_backlog);
+        }
+    }
+
     #[tokio::test(start_paused = true)]
     async fn a_partition_stays_in_the_backlog_while_it_advances_and_is_behind() {
         let empty = answer(40, 40, Vec::new());
@@ -192,20 +225,7 @@ mod tests {
             let key = rig.mirroring(10);
             rig.fetched(key, with(10, 20));
             assert!(rig.mirror.is_in_backlog(key) && !rig.is_fetching(key));
-            let source = &rig.partition(key).source;
-            let ended = Ended {
-                key: source.fetcher.unwrap(),
-                lane: Lane::Fetch(99),
-                fetcher: Fetcher::without_session(),
-                wanted: vec![Asked {
-                    key,
-                    offset: 20,
-                    epoch: source.epoch,
-                }],
-                took: Duration::from_secs(1),
-                outcome: Ok(outcome),
-            };
-            rig.hear(Event::Fetched(Box::new(ended)));
+            answer_turn(&mut rig, key, outcome);
             assert_eq!(rig.mirror.is_in_backlog(key), stays);
             assert_eq!(rig.is_fetching(key), !stays, "in the long poll");
         }

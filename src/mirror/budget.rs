@@ -24,6 +24,8 @@ pub(super) struct Held {
     bytes: usize,
     /// Bytes that were held earlier have a lower number.
     pub(super) serial: u64,
+    /// The bytes were fetched for a backlog, not by a long poll.
+    pub(super) is_backlog: bool,
 }
 
 impl Drop for Held {
@@ -99,6 +101,7 @@ impl Budget {
             pool,
             bytes,
             serial: self.serial,
+            is_backlog: false,
         }
     }
 

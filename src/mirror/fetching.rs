@@ -329,7 +329,9 @@ impl Mirror {
             .inc();
         self.hear_source(&outcome, &wanted);
         self.fetch_pace.count(outcome.record_bytes);
-        let held = Arc::new(self.budget.hold(key.destination, outcome.record_bytes));
+        let mut held = self.budget.hold(key.destination, outcome.record_bytes);
+        held.is_backlog = !is_poll;
+        let held = Arc::new(held);
         let mut useful = false;
         let mut by_key = wanted.clone();
         by_key.sort_unstable_by_key(|asked| asked.key);
