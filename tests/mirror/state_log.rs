@@ -1,4 +1,4 @@
-//! A state topic that has lost its beginning, has transactions of other programs, or cannot be read.
+//! A state topic that has lost its beginning, has transactions of other programs, or cannot be read or written.
 
 use std::time::Duration;
 
@@ -9,13 +9,14 @@ use truemirror::domain::state_log::{StateKey, StateValue, TopicValue};
 use crate::state_records::{make_state_topic, state_record};
 use crate::support::daemon::{Daemon, config, state_topic};
 use crate::support::kafka::{ConfigOf, shared_pair, unique};
+use crate::support::operate::{done, operate};
 use crate::support::pairs::proxied_pair;
 use crate::support::poll_until;
 use crate::support::producer::{Producer, ProducerOptions, records};
 use crate::support::proxy::{Action, Rule};
 use crate::support::raw::{FETCH, on_fetch_answer};
-use crate::support::status::wait_mirrored;
-use crate::support::steps::{produce, start, trim};
+use crate::support::status::{is_in, wait_mirrored};
+use crate::support::steps::{produce, start, trim, wait_in};
 
 const SOON: Duration = Duration::from_secs(60);
 
@@ -89,4 +90,33 @@ async fn a_refused_fetch_of_the_state_topic_is_repeated_after_a_pause() {
     // A slow machine only lowers the count.
     let most = 1 + begun.elapsed().as_millis() as u64 / 200;
     assert!(fetches <= most, "{fetches} fetches, at most {most}");
+}
+
+#[tokio::test]
+async fn an_order_is_neither_confirmed_nor_followed_before_its_record_is_written() {
+    let (source, destination) = shared_pair().await;
+    let topic = unique("unwritable-state");
+    source.create_topic(&topic, 1, 1, &[]).await;
+    let mut daemon = start(source, destination, &[&topic]);
+    wait_mirrored(&mut daemon, &topic, 0, SOON).await;
+    let state = ConfigOf::Topic(state_topic(&[&topic]));
+    let limit = |bytes| [("max.message.bytes", bytes)];
+    // A broker shows a config before its logs have it. When it shows the second change, it has applied the first.
+    for bytes in ["2", "1"] {
+        destination.alter_config(&state, &limit(Some(bytes))).await;
+    }
+    let pause = ["pause", "--mirror", "test", "--topics", &topic];
+    poll_until("the broker refuses the record", SOON, async || {
+        let output = operate(&mut daemon, &[&pause[..], &["--timeout", "2s"]].concat()).await;
+        assert_eq!(output.status.code(), Some(1), "{output:?}");
+        let mut refusals = daemon.log_lines_with(&["the outcome of a state change is unknown"]);
+        refusals.pop().ok_or_else(|| format!("{output:?}"))
+    })
+    .await;
+    let status = daemon.status().await.unwrap();
+    assert!(is_in(&status, &topic, 0, "MIRRORING"), "{status:#}");
+
+    destination.alter_config(&state, &limit(None)).await;
+    done(&mut daemon, &pause).await;
+    wait_in(&mut daemon, &topic, 0, "PAUSED").await;
 }

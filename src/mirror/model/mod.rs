@@ -12,6 +12,7 @@ mod log;
 mod process;
 mod promises;
 mod schedule;
+mod witness;
 
 use std::fmt::Write as _;
 use std::sync::Arc;
@@ -216,6 +217,7 @@ impl World {
                 self.note(format!("process {at} is killed and started again"));
                 let fate = StdRng::seed_from_u64(self.dice.random());
                 let new = Process::start(&self.source, &self.destination, &self.states, fate);
+                self.only_owners_wrote();
                 drop(std::mem::replace(&mut self.processes[at], new));
                 self.processes[at].give(at == self.owner);
             }

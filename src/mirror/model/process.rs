@@ -11,10 +11,12 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
 use super::kafka::Kafka;
+use super::witness::Witness;
 use crate::coordinator::InMemory;
 use crate::domain::state_log::MirrorPartition;
 use crate::domain::types::TopicPartition;
 use crate::kafka::cluster::{Cluster, ClusterOptions, Side, Topics};
+use crate::kafka::connect::Connect;
 use crate::kafka::contact::Contact;
 use crate::kafka::group::{GroupHandle, Membership};
 use crate::metrics::Metrics;
@@ -40,6 +42,7 @@ pub(super) struct States {
 
 /// Ends when it is dropped, as after a SIGKILL.
 pub(super) struct Process {
+    pub(super) witness: Witness,
     group: GroupHandle,
     membership: watch::Sender<Arc<Membership>>,
     frozen: watch::Sender<bool>,
@@ -67,9 +70,10 @@ impl Process {
             let mut happens = || fate.random_range(0..100) >= failing;
             (pause, happens(), happens())
         });
+        let witness = Witness::new(destination);
         let clusters = (
-            cluster(Side::Source, source),
-            cluster(Side::Destination, destination),
+            cluster(Side::Source, Arc::new(source.clone())),
+            cluster(Side::Destination, Arc::new(witness.clone())),
         );
         let (parts, channels) = parts(clusters, states, group.clone(), metrics);
         let (frozen, is_frozen) = watch::channel(false);
@@ -78,6 +82,7 @@ impl Process {
         tasks.spawn(keep_in_touch(parts.source.clone(), contact));
         tasks.spawn(freezable(run(parts), is_frozen));
         Self {
+            witness,
             group,
             membership,
             frozen,
@@ -97,6 +102,9 @@ impl Process {
 
     /// The group has heard of the process, and says whether the partition is the process's.
     pub(super) fn give(&self, is_its: bool) {
+        if is_its {
+            self.witness.set_owner(true);
+        }
         self.group.set_contact(true);
         self.tell(|now| {
             now.revoking.clear();
@@ -128,6 +136,7 @@ impl Process {
             sleep(Duration::from_millis(20)).await;
         }
         self.tell(|now| now.revoking.clear());
+        self.witness.set_owner(false);
         true
     }
 
@@ -153,10 +162,10 @@ impl Process {
     }
 }
 
-fn cluster(side: Side, kafka: &Kafka) -> Cluster {
+fn cluster(side: Side, connector: Arc<dyn Connect>) -> Cluster {
     let servers = vec!["model:1".to_owned(), "model:2".to_owned()];
     let options = ClusterOptions::new(side, servers);
-    let cluster = Cluster::with_connector(options, Arc::new(kafka.clone())).unwrap();
+    let cluster = Cluster::with_connector(options, connector).unwrap();
     cluster.set_topics(["t".into()]);
     cluster
 }

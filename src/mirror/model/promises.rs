@@ -78,6 +78,15 @@ impl World {
         }
         self.note(format!("{wanted} after {:?}", begun.elapsed()));
         self.compare();
+        self.only_owners_wrote();
+    }
+
+    /// No process has written to the copy before it got the partition, or after it released the partition.
+    pub(super) fn only_owners_wrote(&self) {
+        for (at, process) in self.processes.iter().enumerate() {
+            let (writes, story) = (process.witness.unowned_writes(), &self.story);
+            assert_eq!(writes, 0, "process {at} wrote without ownership\n{story}");
+        }
     }
 
     /// At every offset the copy has the record that consumers of the source see, or none where they see none. Removed offsets count too,
