@@ -12,7 +12,7 @@ const REQUEST_BYTES: usize = 1 << 20;
 /// The requests in flight to a broker nearby at full speed. Partitions that keep up wait behind them.
 const REQUESTS: usize = 4;
 
-/// The size of a request while the lane backs off. With its headers it stays below 512 KiB: in Kafka's default heap, larger requests
+/// The size of a request while the lane backs off. It leaves room for headers: in Kafka's default heap, requests above 512 KiB
 /// cause three times as many pauses for garbage collection.
 const SMALL_REQUEST_BYTES: usize = 480 << 10;
 

@@ -167,6 +167,7 @@ impl Mirror {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::domain::state::PartitionState;
     use crate::domain::types::BrokerId;
     use crate::kafka::cluster::Lane;
     use crate::kafka::fetcher::FetchOutcome;
@@ -215,6 +216,19 @@ mod tests {
             assert!(!lane.is_empty());
             assert_eq!(lane.listed.is_empty(), is_backlog);
         }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_stop_ends_the_back_off() {
+        let mut rig = Rig::new();
+        let key = rig.mirroring(20);
+        answer_turn(&mut rig, key, with(20, 40));
+        rig.partition(key).recorded.value.previous_state = PartitionState::Mirroring;
+        rig.mirror.stop(key);
+        assert_eq!(
+            rig.mirror.lanes[&rig.mirror.lane_of(key).unwrap()].listed,
+            [key]
+        );
     }
 
     #[tokio::test(start_paused = true)]

@@ -70,8 +70,9 @@ impl Mirror {
                                     continue;
                                 };
                                 let bytes = batch.bytes.len();
-                                let held = self.budget.hold(fetcher.destination, bytes);
-                                partition.queue.push(Queued::new(batch, Arc::new(held)));
+                                let mut own = self.budget.hold(fetcher.destination, bytes);
+                                own.is_backlog = held.is_backlog;
+                                partition.queue.push(Queued::new(batch, Arc::new(own)));
                             }
                         }
                     }

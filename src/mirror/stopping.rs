@@ -80,6 +80,10 @@ impl Mirror {
             partition.source_heard_at = Instant::now();
             if partition.machine.is_idle() {
                 self.look_anew(key);
+            } else {
+                // The partition may be listed as a backlog, but a failover does not back off.
+                partition.listed = false;
+                self.list(key);
             }
         } else {
             partition.stand_still();
