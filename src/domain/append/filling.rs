@@ -162,7 +162,9 @@ impl AppendMachine {
             FillStep::Checking { .. } if ends => self.filled_up_to(found, hole_end, ends),
             FillStep::Checking { silent: false } => self.check_after(self.config.drain, hole_end),
             FillStep::Checking { .. } if end.high_watermark < found => {
-                self.check_after(self.config.first_pause, hole_end)
+                let pause = self.doubled_pause(self.attempts);
+                self.attempts = self.attempts.saturating_add(1);
+                self.check_after(pause, hole_end)
             }
             FillStep::Checking { .. } if self.fenced => self.send_fillers(hole_end),
             FillStep::Checking { silent: true } => {

@@ -555,11 +555,12 @@ impl AppendMachine {
             return self.resume();
         }
         self.phase = Phase::Pausing;
-        let doubled = self
-            .config
-            .first_pause
-            .saturating_mul(1 << (attempt - 1).min(16));
-        self.wait(doubled.min(self.config.max_pause))
+        self.wait(self.doubled_pause(attempt - 1))
+    }
+
+    fn doubled_pause(&self, times: u32) -> Duration {
+        let doubled = self.config.first_pause.saturating_mul(1 << times.min(16));
+        doubled.min(self.config.max_pause)
     }
 
     fn wait(&mut self, pause: Duration) -> Effect {
