@@ -38,6 +38,10 @@ def throughput(options, directory):
         brokers = result.source_cpu + result.destination_cpu
         say(f"{name}: the brokers have {brokers / (brokers + result.cpu):.2f} of the CPU time that the copy uses, and "
             f"{result.rate * brokers / 1000 / os.cpu_count():.2f} of all cores")
+    ratios(medians)
+
+
+def ratios(medians):
     if ours := medians.pop("truemirror", None):
         for name, other in medians.items():
             say(f"truemirror / {name}: throughput {ours.rate / other.rate:.2f}, CPU per GB {ours.cpu / other.cpu:.2f}, "
@@ -57,6 +61,7 @@ def wan(options, directory):
                                    for name in options.only for distance in (0, far)})
     for name in options.only:
         say(f"{name}, {far} ms / nearby: throughput {medians[f'{name}, {far} ms'].rate / medians[f'{name}, 0 ms'].rate:.2f}")
+    ratios({name: medians[f"{name}, {far} ms"] for name in options.only})
 
 
 def catch_up(options, directory):
@@ -78,7 +83,7 @@ def catch_up(options, directory):
         result = pair.copy(name)
         latencies.setdefault(name, []).extend(took for at, took in probe.end() if result.first_at <= at <= result.last_at)
         return result
-    table(options.runs, {name: lambda name=name: copy(name) for name in options.only})
+    ratios(table(options.runs, {name: lambda name=name: copy(name) for name in options.only}))
     say(f"{'own producer':<22}  median ms   p99 ms   p99 / no copy")
     for label, some in {"no copy": quiet, **latencies}.items():
         p99 = milliseconds(some, 0.99)
