@@ -351,7 +351,9 @@ impl Daemon {
             .unwrap()
             .push(format!("{START_MARK} {:?}", self.arguments));
         let mut child = process::spawn(
-            env!("CARGO_BIN_EXE_truemirror"),
+            std::env::var("TRUEMIRROR_TEST_DAEMON")
+                .as_deref()
+                .unwrap_or(env!("CARGO_BIN_EXE_truemirror")),
             &self.arguments,
             Stdio::piped(),
             Stdio::piped(),
