@@ -57,30 +57,30 @@ async fn killed_in_the_middle_of_a_wide_hole_nothing_is_filled_twice() {
     ));
     let mut dice = StdRng::seed_from_u64(seed());
     let wanted = scaled(3, 50);
-    let (mut kills, mut last) = (0, 10);
-    while kills < wanted {
-        let reached = poll_until("fillers", SOON, async || {
-            match destination.partitions(&topic).await {
-                Ok(_) => {}
-                Err(error) => return Err(error),
-            }
+    let mut kills = 0;
+    loop {
+        // The request of a killed process still grows the log, so only growth after a resume counts.
+        poll_until("a resume", SOON, async || {
+            let resumes = daemon.log_lines_with(&[": mirroring mirror="]).len();
+            (resumes > kills).then_some(()).ok_or_else(String::new)
+        })
+        .await;
+        let last = end_of(destination, &topic).await.clamp(10, hole_end - 1);
+        let reached = poll_until("more fillers", SOON, async || {
             let end = end_of(destination, &topic).await;
-            if end > last {
-                Ok(end)
-            } else {
-                Err(format!("{end}"))
-            }
+            (end > last).then_some(end).ok_or_else(|| end.to_string())
         })
         .await;
         if reached >= hole_end {
             break;
         }
-        last = reached;
-        // At any point of a request, or between two.
-        sleep(Duration::from_millis(dice.random_range(0..150))).await;
-        daemon.kill();
-        daemon.start_again();
-        kills += 1;
+        if kills < wanted {
+            // At any point of a request, or between two.
+            sleep(Duration::from_millis(dice.random_range(0..150))).await;
+            daemon.kill();
+            daemon.start_again();
+            kills += 1;
+        }
     }
     eprintln!("{kills} kills in a hole of {width} offsets");
     assert!(
