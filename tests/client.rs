@@ -16,6 +16,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use kafka_protocol::messages::{DescribeClusterRequest, MetadataRequest, MetadataResponse};
+use support::HANG;
 use support::fake_broker::{Asked, FakeBroker, Reply, Script, answer_metadata, metadata, serve};
 use tokio::io::DuplexStream;
 use tokio::task::JoinSet;
@@ -393,7 +394,7 @@ async fn the_last_handle_closes_the_connection() {
     assert!(connection.is_usable());
     drop(connection);
     // The broker's loop ends when our side is gone.
-    tokio::time::timeout(10 * SECOND, broker.join_next())
+    tokio::time::timeout(HANG, broker.join_next())
         .await
         .unwrap();
 }
@@ -419,47 +420,56 @@ async fn scripted(response: &Arc<Mutex<MetadataResponse>>) -> FakeBroker {
     FakeBroker::start(script).await
 }
 
-#[tokio::test]
-async fn a_mute_broker_costs_its_callers_one_deadline_and_others_nothing() {
+/// A cluster whose broker 1 answers and whose broker 2 is mute.
+async fn half_mute(deadline: Duration) -> (Cluster, [FakeBroker; 2]) {
     let answer = Arc::new(Mutex::new(MetadataResponse::default()));
     let well = scripted(&answer).await;
     let mute = FakeBroker::start(Box::new(|_| Some(Reply::Silence))).await;
     *answer.lock().unwrap() = metadata("c", &[(1, well.address), (2, mute.address)], "t", &[1, 2]);
-    let cluster = Cluster::new(options(&[well.address])).unwrap();
+    let cluster = Cluster::new(ClusterOptions {
+        request_timeout: deadline,
+        connect_timeout: deadline,
+        ..options(&[well.address])
+    })
+    .unwrap();
     cluster.refresh(Topics::All).await.unwrap();
     assert_eq!(
         cluster.leader(&TopicPartition::new("t", 1)).unwrap().0,
         BrokerId(2)
     );
+    (cluster, [well, mute])
+}
+
+#[tokio::test]
+async fn callers_of_a_mute_broker_share_one_attempt_and_its_deadline() {
+    let (cluster, [_well, mute]) = half_mute(PATIENCE).await;
     let started = Instant::now();
-    let mute_calls = async {
-        let lane = Lane::Produce(0);
-        let (a, b) = tokio::join!(
-            cluster.broker(BrokerId(2), lane),
-            cluster.broker(BrokerId(2), lane)
-        );
-        assert!(matches!(a, Err(ConnectError::Setup { .. })), "{a:?}");
-        assert!(b.is_err());
-        started.elapsed()
-    };
+    let connect = || cluster.broker(BrokerId(2), Lane::Produce(0));
+    let (a, b) = tokio::join!(connect(), connect());
+    assert!(matches!(a, Err(ConnectError::Setup { .. })), "{a:?}");
+    assert!(b.is_err());
+    assert!(started.elapsed() >= PATIENCE, "{:?}", started.elapsed());
+    assert_eq!(mute.connections(), 1, "one attempt for both callers");
+    cluster.close().await;
+}
+
+#[tokio::test]
+async fn a_mute_broker_delays_no_call_to_another_broker() {
+    let (cluster, _brokers) = half_mute(2 * HANG).await;
     let well_calls = async {
         let connection = cluster.broker(BrokerId(1), Lane::Produce(0)).await.unwrap();
         for _ in 0..20 {
             connection
-                .call(&ListOffsetsRequest::default(), PATIENCE)
+                .call(&ListOffsetsRequest::default(), HANG)
                 .await
                 .unwrap();
         }
-        started.elapsed()
     };
-    let (mute_took, well_took) = tokio::join!(mute_calls, well_calls);
-    assert!(
-        mute_took >= PATIENCE && mute_took < 2 * PATIENCE,
-        "{mute_took:?}"
-    );
-    assert!(well_took < PATIENCE, "{well_took:?}");
-    assert_eq!(mute.connections(), 1, "one attempt for both callers");
-    cluster.close().await;
+    tokio::select! {
+        biased;
+        mute = cluster.broker(BrokerId(2), Lane::Produce(0)) => panic!("{mute:?}"),
+        well = tokio::time::timeout(HANG, well_calls) => well.unwrap(),
+    }
 }
 
 #[tokio::test]
@@ -641,7 +651,7 @@ async fn a_requested_refresh_wakes_those_who_watch_and_asks_for_the_topics_of_in
     let cluster = Cluster::new(options(&[broker.address])).unwrap();
     let mut watch = cluster.watch();
     cluster.set_topics(["t".into()]);
-    tokio::time::timeout(10 * SECOND, watch.changed())
+    tokio::time::timeout(HANG, watch.changed())
         .await
         .unwrap()
         .unwrap();
@@ -655,7 +665,7 @@ async fn a_requested_refresh_wakes_those_who_watch_and_asks_for_the_topics_of_in
     moved.topics[0].partitions[0].leader_epoch = 2;
     *answer.lock().unwrap() = moved;
     cluster.request_refresh();
-    tokio::time::timeout(10 * SECOND, watch.changed())
+    tokio::time::timeout(HANG, watch.changed())
         .await
         .unwrap()
         .unwrap();

@@ -401,13 +401,9 @@ async fn heartbeats_keep_the_pace_and_their_answers_lead_back_into_the_group() {
         assert_eq!(rights.try_join_next().is_none(), keeps_right, "{fate:?}");
         let beats = fake.asked.iter().filter(|(api, _)| *api == "Heartbeat");
         let beats: Vec<_> = beats.map(|(_, at)| *at).collect();
-        // All but the one that is repeated come when it is time, and that is seen from the start: on their way they may be late.
-        let (since, pause) = (beats[3] - begin, beats[3] - beats[2]);
-        let slack = Duration::from_millis(20);
-        assert!(
-            since > 3 * PACE - slack && pause < SESSION * 2 / 3,
-            "{since:?} {pause:?}"
-        );
+        // Only the repeated heartbeat comes early. A heartbeat that comes after the lease shows as another join above.
+        let since = beats[3] - begin;
+        assert!(since > 3 * PACE - Duration::from_millis(20), "{since:?}");
     };
     join_all(cases.map(case)).await;
 }

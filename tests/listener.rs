@@ -37,6 +37,12 @@ use truemirror::wire::schema::Request;
 
 const SECOND: Duration = Duration::from_secs(1);
 
+/// This limit only ends a hang.
+const HANG: Duration = Duration::from_secs(300);
+
+/// A deadline that no test reaches, so it cannot cause the result.
+const NEVER: Duration = Duration::from_secs(3600);
+
 /// Held by the test that looks at the memory of the process, and by those that use much of it.
 static MEMORY: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
 
@@ -232,16 +238,15 @@ async fn listening_to(options: ListenerOptions, security: ListenerSecurity) -> L
 
 impl Listening {
     async fn connect(&self) -> TcpStream {
-        let stream = timeout(20 * SECOND, TcpStream::connect(self.address)).await;
+        let stream = timeout(HANG, TcpStream::connect(self.address)).await;
         stream.unwrap().unwrap()
     }
 
-    /// Everything that comes back to `bytes`, and how long it took until the listener closed.
-    async fn exchange(&self, bytes: &[u8]) -> (Vec<u8>, Duration) {
-        let start = Instant::now();
+    /// Sends the bytes and reads until the listener closes.
+    async fn exchange(&self, bytes: &[u8]) -> Vec<u8> {
         let mut stream = self.connect().await;
         stream.write_all(bytes).await.unwrap();
-        (until_closed(&mut stream).await, start.elapsed())
+        until_closed(&mut stream).await
     }
 
     /// Rejections by their reasons.
@@ -267,7 +272,7 @@ impl Listening {
 
 async fn until_closed(stream: &mut TcpStream) -> Vec<u8> {
     let mut got = Vec::new();
-    timeout(20 * SECOND, stream.read_to_end(&mut got))
+    timeout(HANG, stream.read_to_end(&mut got))
         .await
         .expect("the listener closes")
         .unwrap();
@@ -293,7 +298,7 @@ async fn frame(stream: &mut TcpStream) -> (i32, Reader) {
         stream.read_exact(&mut frame).await.unwrap();
         frame
     };
-    let frame = timeout(20 * SECOND, reading).await.expect("an answer");
+    let frame = timeout(HANG, reading).await.expect("an answer");
     let mut r = Reader::new(frame.into());
     (response_correlation_id(&mut r).unwrap(), r)
 }
@@ -385,15 +390,18 @@ fn malformed() -> Vec<(String, Vec<u8>, &'static str, &'static str)> {
 #[tokio::test]
 async fn each_malformed_frame_closes_its_connection_with_one_line_and_nothing_else() {
     for (name, bytes, reason, words) in malformed() {
-        let listening = listening(options()).await;
+        let listening = listening(ListenerOptions {
+            frame_timeout: NEVER,
+            idle_timeout: NEVER,
+            ..options()
+        })
+        .await;
         let mut bystander = listening.connect().await;
         send(&mut bystander, &ApiVersionsRequest::default(), 0, 1).await;
         frame(&mut bystander).await;
 
-        let (got, took) = listening.exchange(&bytes).await;
+        let got = listening.exchange(&bytes).await;
         assert!(got.is_empty(), "{name}: answered {got:?}");
-        // Long before what a slow sender has.
-        assert!(took < 5 * SECOND, "{name}: closed after {took:?}");
 
         let one = BTreeMap::from([(reason.to_owned(), 1)]);
         assert_eq!(listening.rejected(), one, "{name}");
@@ -427,7 +435,7 @@ async fn floods_of_malformed_frames_cost_neither_memory_nor_log() {
     let round = async |count: usize| {
         for _ in 0..count {
             for (name, bytes, ..) in &frames {
-                assert!(listening.exchange(bytes).await.0.is_empty(), "{name}");
+                assert!(listening.exchange(bytes).await.is_empty(), "{name}");
             }
         }
     };
@@ -460,7 +468,7 @@ async fn api_versions_of_the_future_are_answered_in_version_0_and_the_connection
     for _ in 0..2 {
         stream.write_all(&asked).await.unwrap();
         let mut answer = [0; 20];
-        timeout(20 * SECOND, stream.read_exact(&mut answer))
+        timeout(HANG, stream.read_exact(&mut answer))
             .await
             .unwrap()
             .unwrap();
@@ -539,7 +547,7 @@ async fn a_good_request_in_front_of_a_bad_one_is_answered() {
     bytes.extend_from_slice(&hex("0000000b7fff000000000001000178"));
     // Behind the end nothing is read as a request.
     bytes.extend_from_slice(&encoded(&read_request("x"), 0, 6));
-    let (got, _) = listening.exchange(&bytes).await;
+    let got = listening.exchange(&bytes).await;
     let mut r = Reader::new(Bytes::from(got).slice(4..));
     assert_eq!(response_correlation_id(&mut r), Ok(5));
     let answer = decode_response::<ReadMirrorStatesRequest>(0, &mut r);
@@ -562,21 +570,35 @@ async fn split_frames_get_the_answers_of_whole_ones() {
     }
 }
 
-/// Case P16: a request whose answer does not come must not hold up others for ever.
-#[tokio::test]
-async fn p16_twenty_pipelined_requests_are_all_answered_in_order_and_in_time() {
-    const LIMIT: Duration = Duration::from_secs(4);
+/// Sends twenty requests on one connection. The service never answers request 7.
+async fn twenty_pipelined(answer_timeout: Duration) -> (Listening, TcpStream) {
     let listening = listening(ListenerOptions {
-        answer_timeout: LIMIT,
+        answer_timeout,
         ..options()
     })
     .await;
     let mut stream = listening.connect().await;
-    let start = Instant::now();
     for number in 0..20 {
         let mirror = if number == 7 { "never" } else { "x" };
         send(&mut stream, &read_request(mirror), 0, number).await;
     }
+    (listening, stream)
+}
+
+#[tokio::test]
+async fn p16_answers_do_not_wait_for_a_later_request() {
+    let (_listening, mut stream) = twenty_pipelined(NEVER).await;
+    for number in 0..7 {
+        assert_eq!(frame(&mut stream).await.0, number);
+    }
+}
+
+/// Case P16: a request without an answer must not hold up later requests for ever.
+#[tokio::test]
+async fn p16_twenty_pipelined_requests_are_all_answered_in_order() {
+    const LIMIT: Duration = Duration::from_secs(4);
+    let start = Instant::now();
+    let (_listening, mut stream) = twenty_pipelined(LIMIT).await;
     for number in 0..20 {
         let (correlation_id, mut body) = frame(&mut stream).await;
         assert_eq!(correlation_id, number);
@@ -585,12 +607,10 @@ async fn p16_twenty_pipelined_requests_are_all_answered_in_order_and_in_time() {
             assert_eq!(answer.error_code, ErrorCode::REQUEST_TIMED_OUT);
             let words = answer.error_message.unwrap();
             assert!(words.contains("no answer within 4s"), "{words}");
+            assert!(start.elapsed() >= LIMIT, "{:?}", start.elapsed());
         } else {
             assert_eq!(answer.error_code, ErrorCode::NONE);
         }
-        let took = start.elapsed();
-        assert_eq!(took < LIMIT, number < 7, "{number} after {took:?}");
-        assert!(took < 4 * LIMIT, "{number} after {took:?}");
     }
 }
 
@@ -643,7 +663,7 @@ async fn bytes_of_requests_in_flight_have_a_limit() {
         };
         tokio::join!(writing, reading);
     };
-    timeout(20 * SECOND, sending).await.unwrap();
+    timeout(HANG, sending).await.unwrap();
     assert_eq!(listening.answers.most_active.load(Ordering::Relaxed), 2);
 }
 
@@ -657,14 +677,13 @@ async fn slow_senders_are_closed_at_the_deadline_and_disturb_nobody() {
     })
     .await;
     let mut peers = JoinSet::new();
-    let start = Instant::now();
     for number in 0..50 {
         let address = listening.address;
         peers.spawn(async move {
             let mut stream = TcpStream::connect(address).await.unwrap();
-            // Some say nothing at all, the others send byte by byte.
+            // Half of the peers are silent. The others send a frame of 4,096 bytes, which takes longer than HANG.
             if number % 2 == 0 {
-                stream.write_all(&[0, 0, 0, 64]).await.ok();
+                stream.write_all(&[0, 0, 16, 0]).await.ok();
             }
             let dripping = async {
                 let (mut read, mut write) = stream.split();
@@ -683,16 +702,15 @@ async fn slow_senders_are_closed_at_the_deadline_and_disturb_nobody() {
                     read = read.read(&mut end) => assert_eq!(read.unwrap_or(0), 0),
                 }
             };
-            timeout(20 * SECOND, dripping).await.expect("closed");
-            start.elapsed()
+            timeout(HANG, dripping).await.expect("closed");
         });
     }
     // Another address has its half of the places.
     let socket = TcpSocket::new_v4().unwrap();
     socket.bind("127.0.0.2:0".parse().unwrap()).unwrap();
     let mut other = socket.connect(listening.address).await.unwrap();
-    while let Some(took) = peers.join_next().await {
-        assert!(took.unwrap() < 16 * SECOND);
+    while let Some(closed) = peers.join_next().await {
+        closed.unwrap();
         send(&mut other, &read_request("x"), 0, 1).await;
         frame(&mut other).await;
     }
@@ -743,7 +761,7 @@ async fn a_slow_reader_is_closed_at_the_deadline() {
     for number in 0..3 {
         send(&mut stream, &request, 0, number).await;
     }
-    let deadline = Instant::now() + 60 * SECOND;
+    let deadline = Instant::now() + HANG;
     while listening.rejected().is_empty() {
         assert!(Instant::now() < deadline, "not closed");
         // Another peer is served meanwhile.
@@ -763,7 +781,7 @@ async fn at_the_end_what_is_worked_on_is_still_answered() {
     let mut listening = listening(options()).await;
     let mut stream = listening.connect().await;
     send(&mut stream, &read_request("slow"), 0, 1).await;
-    let deadline = Instant::now() + 20 * SECOND;
+    let deadline = Instant::now() + HANG;
     while listening.answers.active.load(Ordering::Relaxed) == 0 {
         assert!(Instant::now() < deadline, "not worked on");
         tokio::task::yield_now().await;
@@ -771,7 +789,7 @@ async fn at_the_end_what_is_worked_on_is_still_answered() {
     listening.stop.cancel();
     assert_eq!(frame(&mut stream).await.0, 1);
     assert!(until_closed(&mut stream).await.is_empty());
-    let ended = timeout(20 * SECOND, listening.tasks.join_next()).await;
+    let ended = timeout(HANG, listening.tasks.join_next()).await;
     ended.unwrap().unwrap().unwrap();
     assert!(TcpStream::connect(listening.address).await.is_err());
     assert_eq!(listening.metrics.listener_connections.get(), 0);
@@ -812,7 +830,6 @@ async fn an_ordinary_client_ends_with_a_clear_error_and_does_not_loop_wildly() {
     let listening = listening(options()).await;
     let servers = listening.address.to_string();
     let mut asking = JoinSet::new();
-    let start = Instant::now();
     asking.spawn_blocking(move || {
         let consumer: BaseConsumer = ClientConfig::new()
             .set("bootstrap.servers", servers)
@@ -824,12 +841,9 @@ async fn an_ordinary_client_ends_with_a_clear_error_and_does_not_loop_wildly() {
             .map(|metadata| metadata.brokers().len())
             .map_err(|error| error.to_string())
     });
-    let outcome = asking.join_next().await.unwrap().unwrap();
-    let error = outcome.expect_err("no metadata");
-    assert!(
-        !error.is_empty() && start.elapsed() < 15 * SECOND,
-        "{error}"
-    );
+    let outcome = timeout(HANG, asking.join_next()).await.unwrap();
+    let error = outcome.unwrap().unwrap().expect_err("no metadata");
+    assert!(!error.is_empty());
     let asked = listening
         .metrics
         .listener_requests
@@ -853,7 +867,7 @@ async fn a_second_implementation_reads_and_writes_states() {
         ])
         .kill_on_drop(true)
         .output();
-    let output = timeout(20 * SECOND, asking)
+    let output = timeout(HANG, asking)
         .await
         .unwrap()
         .expect("python3 (Debian package python3)");

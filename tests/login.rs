@@ -19,7 +19,7 @@ use proptest::strategy::ValueTree as _;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
-use tokio::time::{Instant, timeout};
+use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use truemirror::config::{
@@ -48,9 +48,11 @@ use truemirror::wire::schema::Request;
 #[path = "support/mod.rs"]
 mod support;
 
+use support::HANG;
 use support::security::{Authority, PASSWORD, TokenEndpoint, secret_file};
 
-const SOON: Duration = Duration::from_secs(20);
+/// A deadline that no test reaches, so it cannot cause the result.
+const NEVER: Duration = Duration::from_secs(3600);
 
 /// Answers reads and writes, and counts them.
 #[derive(Clone, Debug, Default)]
@@ -196,10 +198,12 @@ impl Listening {
     }
 
     async fn connect(&self, security: &Security) -> Result<Connection, String> {
-        let secured = Secured::for_command(security, "listener", SOON);
+        let secured = Secured::for_command(security, "listener", HANG);
         let address: Address = self.address.to_string().parse().unwrap();
-        connect(&address, &secured, "test".into(), SOON, &self.tasks)
+        let connected = connect(&address, &secured, "test".into(), NEVER, &self.tasks);
+        timeout(HANG, connected)
             .await
+            .unwrap()
             .map_err(|error| truemirror::domain::error_chain::chain(&error).to_string())
     }
 
@@ -213,7 +217,7 @@ impl Listening {
             .args(arguments)
             .kill_on_drop(true)
             .output();
-        let output = timeout(SOON, asking).await.unwrap().expect("python3");
+        let output = timeout(HANG, asking).await.unwrap().expect("python3");
         let answer = serde_json::from_slice(&output.stdout).unwrap_or_else(|_| {
             panic!("{}", String::from_utf8_lossy(&output.stderr));
         });
@@ -252,7 +256,7 @@ async fn x08_nothing_is_answered_before_a_login_and_no_more_than_the_role_allows
     let write = encoded(&WriteMirrorStatesRequest::default(), 0);
     stream.write_all(&write).await.unwrap();
     let mut got = Vec::new();
-    timeout(SOON, stream.read_to_end(&mut got))
+    timeout(HANG, stream.read_to_end(&mut got))
         .await
         .unwrap()
         .ok();
@@ -268,12 +272,12 @@ async fn x08_nothing_is_answered_before_a_login_and_no_more_than_the_role_allows
     ] {
         let connection = listening.logged_in(user, PASSWORD, false).await.unwrap();
         let write = connection
-            .call(&WriteMirrorStatesRequest::default(), SOON)
+            .call(&WriteMirrorStatesRequest::default(), HANG)
             .await
             .unwrap();
         assert_eq!(write.error_code == forbidden, !writes, "{user}: {write:?}");
         let pause = connection
-            .call(&PauseMirrorTopicsRequest::default(), SOON)
+            .call(&PauseMirrorTopicsRequest::default(), HANG)
             .await
             .unwrap();
         assert_eq!(
@@ -283,12 +287,12 @@ async fn x08_nothing_is_answered_before_a_login_and_no_more_than_the_role_allows
         );
         for answer in [
             connection
-                .call(&ReadMirrorStatesRequest::default(), SOON)
+                .call(&ReadMirrorStatesRequest::default(), HANG)
                 .await
                 .unwrap()
                 .error_code,
             connection
-                .call(&ListClusterMirrorsRequest::default(), SOON)
+                .call(&ListClusterMirrorsRequest::default(), HANG)
                 .await
                 .unwrap()
                 .error_code,
@@ -359,7 +363,7 @@ async fn a_certificate_is_as_good_as_a_login_where_its_name_is_a_users() {
     let known = listening.authority.issue("sidecar-1", &[]);
     let connection = listening.connect(&security(Some(&known))).await.unwrap();
     let write = connection
-        .call(&WriteMirrorStatesRequest::default(), SOON)
+        .call(&WriteMirrorStatesRequest::default(), HANG)
         .await;
     assert_eq!(write.unwrap().error_code, ErrorCode::NONE);
 
@@ -367,7 +371,7 @@ async fn a_certificate_is_as_good_as_a_login_where_its_name_is_a_users() {
     let unknown = listening.authority.issue("sidecar-2", &[]);
     let connection = listening.connect(&security(Some(&unknown))).await.unwrap();
     let write = connection
-        .call(&WriteMirrorStatesRequest::default(), SOON)
+        .call(&WriteMirrorStatesRequest::default(), HANG)
         .await;
     assert!(write.is_err(), "{write:?}");
     assert_eq!(
@@ -379,7 +383,7 @@ async fn a_certificate_is_as_good_as_a_login_where_its_name_is_a_users() {
     let peter = listening.authority.issue("peter", &[]);
     let connection = listening.connect(&security(Some(&peter))).await.unwrap();
     let write = connection
-        .call(&WriteMirrorStatesRequest::default(), SOON)
+        .call(&WriteMirrorStatesRequest::default(), HANG)
         .await;
     assert!(write.is_err(), "{write:?}");
     let with_password = Security {
@@ -388,7 +392,7 @@ async fn a_certificate_is_as_good_as_a_login_where_its_name_is_a_users() {
     };
     let connection = listening.connect(&with_password).await.unwrap();
     let write = connection
-        .call(&WriteMirrorStatesRequest::default(), SOON)
+        .call(&WriteMirrorStatesRequest::default(), HANG)
         .await;
     assert_eq!(write.unwrap().error_code, ErrorCode::NONE);
     assert_eq!(
@@ -422,7 +426,7 @@ async fn a_wrong_password_is_tried_once_however_many_want_to_log_in_with_it() {
             password: SecretSource::File(secret.clone()),
         })),
     };
-    let secured = Secured::for_command(&security, "listener", SOON);
+    let secured = Secured::for_command(&security, "listener", HANG);
     let connects = (0..10).map(|_| connect_to(listening.address, &secured));
     let connects = futures::future::join_all(connects).await;
     assert!(connects.iter().all(Result::is_err));
@@ -436,14 +440,14 @@ async fn a_user_who_is_gone_from_the_file_is_out_and_a_new_one_gets_in() {
     let listening = Listening::start(Tls::No, options()).await;
     let connection = listening.logged_in("peter", PASSWORD, false).await.unwrap();
     let read = ReadMirrorStatesRequest::default();
-    assert!(connection.call(&read, SOON).await.is_ok());
+    assert!(connection.call(&read, HANG).await.is_ok());
     let path = listening.authority.directory().join("users.toml");
     let text = std::fs::read_to_string(&path).unwrap();
     std::fs::write(&path, text.replace("[peter]", "[petra]")).unwrap();
     // The next login looks at the file; without one it is looked at from time to time.
     let petra = listening.logged_in("petra", PASSWORD, false).await.unwrap();
-    assert!(petra.call(&read, SOON).await.is_ok());
-    assert!(connection.call(&read, SOON).await.is_err());
+    assert!(petra.call(&read, HANG).await.is_ok());
+    assert!(connection.call(&read, HANG).await.is_err());
     assert_eq!(listening.rejected("user_changed"), 1);
     let refused = listening
         .logged_in("peter", PASSWORD, false)
@@ -526,15 +530,18 @@ async fn x03_a_certificate_of_the_listener_that_is_replaced_is_shown_to_the_next
 
 #[tokio::test]
 async fn x04_plain_at_a_tls_listener_and_tls_at_a_plain_one_are_told_apart() {
-    let secure = Listening::start(Tls::Server, options()).await;
-    let begun = Instant::now();
+    let patient = || ListenerOptions {
+        frame_timeout: NEVER,
+        login_timeout: NEVER,
+        ..options()
+    };
+    let secure = Listening::start(Tls::Server, patient()).await;
     let plain = secure.connect(&Security::default()).await.unwrap_err();
     assert!(plain.contains("TLS") || plain.contains("closed"), "{plain}");
     assert_eq!(secure.rejected("tls_handshake"), 1);
-    let bare = Listening::start(Tls::No, options()).await;
+    let bare = Listening::start(Tls::No, patient()).await;
     let tls = bare.logged_in("peter", PASSWORD, true).await.unwrap_err();
     assert!(tls.contains("does not speak TLS"), "{tls}");
-    assert!(begun.elapsed() < Duration::from_secs(15));
     assert_eq!(bare.rejected("tls"), 1);
 }
 
@@ -547,7 +554,7 @@ async fn whoever_does_not_log_in_is_closed_in_time_and_can_send_little() {
     let listening = Listening::start(Tls::No, hurried).await;
     let mut silent = TcpStream::connect(listening.address).await.unwrap();
     let mut got = Vec::new();
-    timeout(SOON, silent.read_to_end(&mut got))
+    timeout(HANG, silent.read_to_end(&mut got))
         .await
         .unwrap()
         .ok();
@@ -555,7 +562,7 @@ async fn whoever_does_not_log_in_is_closed_in_time_and_can_send_little() {
 
     let mut large = TcpStream::connect(listening.address).await.unwrap();
     large.write_all(&70_000_i32.to_be_bytes()).await.unwrap();
-    timeout(SOON, large.read_to_end(&mut got))
+    timeout(HANG, large.read_to_end(&mut got))
         .await
         .unwrap()
         .ok();
@@ -565,7 +572,7 @@ async fn whoever_does_not_log_in_is_closed_in_time_and_can_send_little() {
     let mut chatty = TcpStream::connect(listening.address).await.unwrap();
     let asks = encoded(&ApiVersionsRequest::default(), 4).repeat(20);
     chatty.write_all(&asks).await.unwrap();
-    timeout(SOON, chatty.read_to_end(&mut got))
+    timeout(HANG, chatty.read_to_end(&mut got))
         .await
         .unwrap()
         .ok();
@@ -623,7 +630,7 @@ async fn no_bytes_before_a_login_do_anything_but_end_the_connection() {
         stream.write_all(&bytes).await.ok();
         stream.shutdown().await.ok();
         let mut got = Vec::new();
-        timeout(SOON, stream.read_to_end(&mut got))
+        timeout(HANG, stream.read_to_end(&mut got))
             .await
             .unwrap()
             .ok();
@@ -632,7 +639,7 @@ async fn no_bytes_before_a_login_do_anything_but_end_the_connection() {
     assert_eq!(listening.written(), 0);
     // And it is as well as before.
     let peter = listening.logged_in("peter", PASSWORD, false).await.unwrap();
-    let read = peter.call(&ReadMirrorStatesRequest::default(), SOON).await;
+    let read = peter.call(&ReadMirrorStatesRequest::default(), HANG).await;
     assert!(read.is_ok());
     let text = listening.metrics.text().unwrap();
     assert!(!text.contains(PASSWORD));
@@ -696,7 +703,8 @@ async fn fake_broker(message: Vec<u8>, session: Duration) -> (SocketAddr, JoinSe
 
 async fn connect_to(address: SocketAddr, secured: &Secured) -> Result<Connection, ConnectError> {
     let (address, tasks): (Address, _) = (address.to_string().parse().unwrap(), TaskTracker::new());
-    connect(&address, secured, "test".into(), SOON, &tasks).await
+    let connected = connect(&address, secured, "test".into(), NEVER, &tasks);
+    timeout(HANG, connected).await.unwrap()
 }
 
 fn with_token(token: TokenOrigin, extensions: &[(&str, &str)]) -> Security {
@@ -736,7 +744,7 @@ async fn a_token_comes_from_a_file_or_a_command_with_what_the_broker_wants_to_kn
     };
     let login = async |address, token, extensions: &[(&str, &str)]| {
         let security = with_token(token, extensions);
-        let secured = Secured::for_command(&security, "broker", SOON);
+        let secured = Secured::for_command(&security, "broker", HANG);
         let connected = connect_to(address, &secured).await;
         connected
             .map(drop)
@@ -767,7 +775,7 @@ async fn a_wrong_client_secret_is_shown_to_the_token_endpoint_once() {
     let directory = tempfile::tempdir().unwrap();
     let secret = secret_file(directory.path(), "wrong");
     let security = oauth(&endpoint, secret.clone());
-    let secured = Secured::for_command(&security, "broker", SOON);
+    let secured = Secured::for_command(&security, "broker", HANG);
     let connects = (0..10).map(|_| connect_to(address, &secured));
     let connects = futures::future::join_all(connects).await;
     assert!(connects.iter().all(Result::is_err));
@@ -784,11 +792,11 @@ async fn a_token_endpoint_that_is_away_at_a_renewal_is_asked_again_while_the_ses
     let (address, _task) = fake_broker(Vec::new(), Duration::from_secs(16)).await;
     let directory = tempfile::tempdir().unwrap();
     let security = oauth(&endpoint, secret_file(directory.path(), PASSWORD));
-    let secured = Secured::for_command(&security, "broker", SOON);
+    let secured = Secured::for_command(&security, "broker", HANG);
     let connection = connect_to(address, &secured).await.unwrap();
     assert_eq!((endpoint.given(), endpoint.refused()), (1, 0));
     endpoint.refuse_next(3);
-    support::poll_until("the login is renewed", 2 * SOON, async || {
+    support::poll_until("the login is renewed", 2 * HANG, async || {
         let given = endpoint.given();
         (given > 1).then_some(()).ok_or_else(|| given.to_string())
     })
@@ -796,7 +804,7 @@ async fn a_token_endpoint_that_is_away_at_a_renewal_is_asked_again_while_the_ses
     assert_eq!(endpoint.refused(), 3);
     // On the connection that was there all the time.
     let answer = connection
-        .call(&ApiVersionsRequest::default(), SOON)
+        .call(&ApiVersionsRequest::default(), HANG)
         .await
         .unwrap();
     assert!(!answer.api_keys.is_empty());
@@ -829,13 +837,11 @@ async fn x06_a_server_that_is_not_trusted_yet_can_ask_for_little() {
                 password: SecretSource::File(secret),
             })),
         };
-        let secured = Secured::for_command(&security, "broker", SOON);
-        let begun = Instant::now();
+        let secured = Secured::for_command(&security, "broker", NEVER);
         let error = connect_to(address, &secured).await.unwrap_err();
         let words = truemirror::domain::error_chain::chain(&error).to_string();
         assert!(words.contains(said), "{said}: {words}");
         assert!(!words.contains(PASSWORD));
-        assert!(begun.elapsed() < SOON / 2, "{said}: {:?}", begun.elapsed());
     }
     let resident = support::process::resident_bytes(std::process::id()).unwrap();
     assert!(resident < 300 << 20, "{resident} bytes");

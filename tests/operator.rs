@@ -26,7 +26,8 @@ use truemirror::server::{ListenerOptions, ListenerSecurity, Service, serve};
 use truemirror::wire::error_code::ErrorCode;
 use truemirror::wire::mirror_rpc::*;
 
-const PATIENCE: Duration = Duration::from_secs(30);
+/// This limit only ends a hang.
+const HANG: Duration = Duration::from_secs(300);
 
 /// What a test lets a listener say, and what it was asked.
 #[derive(Debug, Default)]
@@ -192,7 +193,7 @@ fn command(server: SocketAddr, arguments: &str) -> Command {
 }
 
 async fn run(server: SocketAddr, arguments: &str) -> Outcome {
-    let output = timeout(PATIENCE, command(server, arguments).output());
+    let output = timeout(HANG, command(server, arguments).output());
     let output = output.await.expect("the command ends").unwrap();
     Outcome {
         code: output.status.code().unwrap(),
@@ -470,7 +471,7 @@ async fn watch_shows_the_picture_again() {
                 }
             }
         };
-        timeout(PATIENCE, reading).await.expect(wanted);
+        timeout(HANG, reading).await.expect(wanted);
     };
     until("2 MIRRORING, 1 FAILED").await;
     service.0.lock().unwrap().describe.mirrors[0]
@@ -483,7 +484,7 @@ async fn watch_shows_the_picture_again() {
         .status()
         .await;
     assert!(interrupted.unwrap().success());
-    let ended = timeout(PATIENCE, watching.wait()).await.unwrap().unwrap();
+    let ended = timeout(HANG, watching.wait()).await.unwrap().unwrap();
     assert_eq!(ended.code(), Some(0));
 }
 
@@ -755,7 +756,7 @@ async fn stop_asks_at_a_terminal() {
             .expect("the command script (Debian package bsdutils)");
         let mut stdin = typing.stdin.take().unwrap();
         stdin.write_all(answer.as_bytes()).await.unwrap();
-        let output = timeout(PATIENCE, typing.wait_with_output())
+        let output = timeout(HANG, typing.wait_with_output())
             .await
             .unwrap()
             .unwrap();

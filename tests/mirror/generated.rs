@@ -21,12 +21,12 @@ use crate::support::checker::{CheckOptions, assert_equal};
 use crate::support::daemon::{Daemon, config, verified};
 use crate::support::ends::{ends, wait_for_same_end};
 use crate::support::kafka::{KafkaCluster, shared_pair, unique};
-use crate::support::poll_until;
 use crate::support::producer::{
     CODECS, Producer, ProducerOptions, TestRecord, odd_records, records,
 };
 use crate::support::status::{is_in, partition, partitions, reason, scaled};
 use crate::support::steps::trim;
+use crate::support::{HANG, poll_until};
 
 /// Generous: this test may be all that a machine does beside another.
 const SOON: Duration = Duration::from_secs(180);
@@ -838,10 +838,10 @@ async fn read(
             .add_partition_offset(&topic, 0, Offset::Offset(start))
             .unwrap();
         consumer.assign(&assignment).unwrap();
-        let end = Instant::now() + SOON;
+        let end = Instant::now() + HANG;
         let mut seen = Vec::new();
         loop {
-            assert!(Instant::now() < end, "{topic} not read within {SOON:?}");
+            assert!(Instant::now() < end, "{topic} not read within {HANG:?}");
             match consumer.poll(Duration::from_millis(200)) {
                 Some(Ok(message)) => seen.push((message.offset(), record_of(&message))),
                 Some(Err(KafkaError::PartitionEOF(_))) => return seen,

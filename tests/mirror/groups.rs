@@ -14,12 +14,12 @@ use crate::support::groups::{
 };
 use crate::support::kafka::{KafkaCluster, shared_pair, unique};
 use crate::support::operate::done;
-use crate::support::poll_until;
 use crate::support::producer::{Producer, ProducerOptions, records};
 use crate::support::proxy::{Action, Rule};
 use crate::support::raw::on_answer;
 use crate::support::status::{wait_mirrored, wait_rounds};
 use crate::support::steps::{arrives, end_of, produce, reconfigure, restart, wait_in};
+use crate::support::{HANG, poll_until};
 use crate::{protocol, state_cases};
 
 const SOON: Duration = Duration::from_secs(60);
@@ -198,7 +198,7 @@ async fn y14_restarts_never_push_an_offset_back() {
         while last < wanted {
             let found = offset(destination, &group, &topic, 0).await.unwrap_or(-1);
             assert!(found >= last, "{found} after {last}");
-            assert!(since.elapsed() < SOON, "{found} and not {wanted}");
+            assert!(since.elapsed() < HANG, "{found} and not {wanted}");
             last = found;
         }
         restart(&mut daemon).await;

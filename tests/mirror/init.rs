@@ -10,6 +10,7 @@ use tokio::time::Instant;
 use truemirror::config::Config;
 
 use crate::secure::{login_pair, tls_pair};
+use crate::support::HANG;
 use crate::support::checker::{CheckOptions, assert_equal};
 use crate::support::daemon::{Daemon, state_topic};
 use crate::support::ends::wait_for_same_end;
@@ -26,7 +27,7 @@ async fn init(file: &Path, arguments: &[&str]) -> Output {
     command.arg("init").arg("--config").arg(file);
     command.args(arguments).env_remove("RUST_LOG");
     let run = command.stdin(std::process::Stdio::null()).output();
-    tokio::time::timeout(SOON, run).await.unwrap().unwrap()
+    tokio::time::timeout(HANG, run).await.unwrap().unwrap()
 }
 
 /// What `init` wrote, which loads, with ports and names of our own behind it: other tests share the clusters and this machine.
@@ -216,7 +217,7 @@ async fn a_person_is_asked_for_what_the_clusters_want() {
             .iter()
             .flat_map(|(question, answer)| [*question, *answer]),
     );
-    let output = tokio::time::timeout(2 * SOON, typist.output()).await;
+    let output = tokio::time::timeout(HANG, typist.output()).await;
     let output = output.unwrap().unwrap();
     let seen = text(&output.stdout) + &text(&output.stderr);
     assert_eq!(output.status.code(), Some(0), "{seen}");

@@ -11,11 +11,11 @@ use crate::support::daemon::{Daemon, config, state_topic};
 use crate::support::groups::{commit, committed, wait_offset};
 use crate::support::kafka::{ConfigOf, KafkaCluster, shared_pair, unique};
 use crate::support::operate::text;
-use crate::support::poll_until;
 use crate::support::producer::records;
 use crate::support::security::add_scram_user;
 use crate::support::status::wait_mirrored;
 use crate::support::steps::{arrives, end, grow, produce, stop_and_time};
+use crate::support::{HANG, poll_until};
 
 const SOON: Duration = Duration::from_secs(60);
 
@@ -53,7 +53,7 @@ async fn command(config: &Path, arguments: &[&str]) -> (Option<i32>, String, Str
         .arg(config)
         .env_remove("RUST_LOG")
         .kill_on_drop(true);
-    let output = tokio::time::timeout(SOON, command.output());
+    let output = tokio::time::timeout(HANG, command.output());
     let output = output.await.unwrap().unwrap();
     (
         output.status.code(),

@@ -20,12 +20,12 @@ use crate::state_records::{make_state_topic, partition_key, state_record};
 use crate::support::daemon::{Daemon, config, state_topic};
 use crate::support::kafka::{KafkaCluster, shared_pair, unique};
 use crate::support::operate::{check, delete_when_restored, described, done, offline};
-use crate::support::poll_until;
 use crate::support::process::{free_port, signal};
 use crate::support::producer::{Producer, ProducerOptions, records};
 use crate::support::security::{PASSWORD, secret_file};
 use crate::support::status::{scaled, seed, wait_mirrored, wait_rounds};
 use crate::support::steps::{arrives, produce, reconfigure, wait_config, wait_in};
+use crate::support::{HANG, poll_until};
 
 const SOON: Duration = Duration::from_secs(60);
 
@@ -386,7 +386,7 @@ async fn what_plan_and_the_runbook_print_removes_a_rule_by_hand() {
         let mut shell = tokio::process::Command::new("bash");
         let shell = shell.args(["-euc", line]).env("PATH", &path);
         let ran = shell.env("DESTINATION", &server).output();
-        let ran = tokio::time::timeout(SOON, ran).await.unwrap().unwrap();
+        let ran = tokio::time::timeout(HANG, ran).await.unwrap().unwrap();
         assert!(ran.status.success(), "{line}: {ran:?}");
         let printed = String::from_utf8(ran.stdout).unwrap();
         assert!(printed.contains(words), "{line}: {printed}");

@@ -12,10 +12,10 @@ use tokio::time::Instant;
 
 use crate::support::ends::ends;
 use crate::support::kafka::{KafkaCluster, shared_pair, unique};
-use crate::support::poll_until;
 use crate::support::producer::{Producer, ProducerOptions, TestRecord};
 use crate::support::status::wait_mirrored;
 use crate::support::steps::{arrives, end_of, start, trim};
+use crate::support::{HANG, poll_until};
 
 const SOON: Duration = Duration::from_secs(60);
 const WAIT: Duration = Duration::from_secs(20);
@@ -120,7 +120,7 @@ fn first_from(consumer: &BaseConsumer, topic: &str, offset: i64) -> Option<(i64,
     list.add_partition_offset(topic, 0, Offset::Offset(offset))
         .unwrap();
     consumer.assign(&list).unwrap();
-    let end = Instant::now() + SOON;
+    let end = Instant::now() + HANG;
     loop {
         match consumer.poll(WAIT) {
             Some(Ok(message)) => {

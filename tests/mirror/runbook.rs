@@ -8,10 +8,10 @@ use crate::support::daemon::{Daemon, config};
 use crate::support::groups::{commit, wait_offset};
 use crate::support::kafka::{ConfigOf, KafkaCluster, unique};
 use crate::support::pairs::proxied_pair;
-use crate::support::poll_until;
 use crate::support::producer::records;
 use crate::support::status::wait_mirrored;
 use crate::support::steps::{arrives, end_of, produce, wait_in};
+use crate::support::{HANG, poll_until};
 
 const SOON: Duration = Duration::from_secs(90);
 
@@ -83,7 +83,7 @@ impl Shell<'_> {
 
     async fn run(&self, server: &str, line: &str) -> Result<String, String> {
         let mut command = self.command(server, line);
-        let output = tokio::time::timeout(SOON, command.output()).await;
+        let output = tokio::time::timeout(HANG, command.output()).await;
         let output = output.expect("a command ends").unwrap();
         let printed = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
         if output.status.success() {

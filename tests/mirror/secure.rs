@@ -546,10 +546,9 @@ async fn x04_each_wrong_set_up_says_which_side_which_broker_what_was_seen_and_wh
     {
         let extra = format!("[mirror.source.security]\n{keys}");
         let text = config(&source, &plain.direct_bootstrap(), &["t"], &extra);
-        // The command says it to whoever sets it up, and the log to whoever is paged.
-        let since = Instant::now();
-        let (code, printed) = check(&text).await;
-        assert!(since.elapsed() < SOON / 2, "{what}: {:?}", since.elapsed());
+        // check names the cause without waiting for a request to time out.
+        let patient = "[destination]\nrequest_timeout = \"10m\"\n";
+        let (code, printed) = check(&text.replacen("[destination]\n", patient, 1)).await;
         assert_eq!(code, Some(1), "{what}: {printed}");
         for word in said {
             assert!(

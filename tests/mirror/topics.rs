@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use crate::support::kafka::{ConfigOf, KafkaCluster, shared_pair, unique};
 use crate::support::operate;
-use crate::support::poll_until;
 use crate::support::producer::{Producer, ProducerOptions, records};
 use crate::support::steps::{grow, produce, trim};
+use crate::support::{HANG, poll_until};
 use kafka_protocol::messages::create_acls_request::AclCreation;
 use kafka_protocol::messages::{CreateAclsRequest, DescribeAclsRequest};
 use kafka_protocol::protocol::StrBytes;
@@ -32,8 +32,6 @@ use truemirror::sync::context::MirrorContext;
 use truemirror::sync::jobs::Jobs;
 use truemirror::sync::read_only::ReadOnly;
 use truemirror::sync::topics::{TopicsError, TopicsOptions, run};
-
-const LONG: Duration = Duration::from_secs(60);
 
 fn patterns(texts: &[&str]) -> NamePatterns {
     let mut patterns = NamePatterns::default();
@@ -194,7 +192,7 @@ impl Topics {
 
     /// Waits for a set that fits.
     async fn until(&mut self, what: &str, fits: impl Fn(&TopicSet) -> bool) -> Arc<TopicSet> {
-        let found = timeout(LONG, self.sets.wait_for(|set| fits(set))).await;
+        let found = timeout(HANG, self.sets.wait_for(|set| fits(set))).await;
         let found = found.ok().map(|set| Arc::clone(&set.unwrap()));
         found.unwrap_or_else(|| panic!("{what}: last was {:?}", self.sets.borrow()))
     }
@@ -231,7 +229,7 @@ impl Topics {
     /// It must still run, and end when it is told to.
     async fn end(mut self) {
         self.stop.cancel();
-        let ended = timeout(LONG, self.running.join_next()).await.unwrap();
+        let ended = timeout(HANG, self.running.join_next()).await.unwrap();
         assert_eq!(ended.unwrap().unwrap(), Ok(()));
     }
 }
@@ -396,7 +394,7 @@ async fn who_does_not_hold_topics_sees_too_when_the_source_keeps_deletions_for_a
     running.spawn(configs::run(context, NamePatterns::default(), hold));
     // It is looked at again and again, and so is the other one.
     for _ in 0..2 {
-        let topic = timeout(LONG, asked.recv()).await.unwrap().unwrap();
+        let topic = timeout(HANG, asked.recv()).await.unwrap().unwrap();
         assert_eq!(*topic, *changed);
     }
 }
@@ -529,7 +527,7 @@ async fn s21_a_refused_creation_is_said_and_tried_again() {
 async fn s16_a_mirror_of_a_cluster_to_itself_is_refused() {
     let (source, _) = shared_pair().await;
     let mut topics = Topics::start(source, source, &["never-there"]);
-    let ended = timeout(LONG, topics.running.join_next()).await.unwrap();
+    let ended = timeout(HANG, topics.running.join_next()).await.unwrap();
     let error = ended.unwrap().unwrap().unwrap_err();
     let TopicsError::SameCluster { cluster_id } = error else {
         panic!("{error}");
@@ -795,7 +793,7 @@ async fn missing_permissions_are_named_with_the_command_that_grants_them() {
         .with_resource_name_filter(None)
         .with_principal_filter(None)
         .with_host_filter(None);
-    poll_until("the last rule is in force", LONG, async || {
+    poll_until("the last rule is in force", HANG, async || {
         let answer = destination.admin(3, &rules).await;
         // CLUSTER_AUTHORIZATION_FAILED.
         (answer.error_code == 31)

@@ -7,18 +7,16 @@ use std::time::Duration;
 use crate::support::checker;
 use crate::support::ends::ends;
 use crate::support::kafka::{KafkaCluster, shared_pair, unique};
-use crate::support::poll_until;
 use crate::support::producer::{
     CODECS, Producer, ProducerOptions, TestRecord, odd_records, records,
 };
 use crate::support::steps::trim;
+use crate::support::{HANG, poll_until};
 use serde_json::Value;
 use truemirror::domain::types::{TopicId, TopicPartition};
 use truemirror::kafka::cluster::{Cluster, ClusterOptions, Lane, Side, Topics};
 use truemirror::kafka::tail::tail;
 use truemirror::kafka::visible::{ReadError, ReadOptions, VisibleBatch, VisibleReader};
-
-const PATIENCE: Duration = Duration::from_secs(120);
 
 struct Ran {
     code: i32,
@@ -50,7 +48,7 @@ async fn verify(source: &str, destination: &str, include: &str, args: &[&str]) -
         .stdin(Stdio::null())
         .kill_on_drop(true)
         .output();
-    let output = tokio::time::timeout(PATIENCE, command).await.unwrap();
+    let output = tokio::time::timeout(HANG, command).await.unwrap();
     let output = output.unwrap();
     Ran {
         code: output.status.code().unwrap(),
@@ -96,7 +94,7 @@ async fn write(cluster: &KafkaCluster, topic: &str, records: &[TestRecord]) -> V
 /// Waits until a read_committed consumer is shown everything below `end`.
 async fn wait_for_end(cluster: &KafkaCluster, topic: &str, end: i64) {
     let bootstrap = cluster.bootstrap();
-    poll_until("the end of the transaction", PATIENCE, async || {
+    poll_until("the end of the transaction", HANG, async || {
         let ends = ends(&bootstrap, topic, "read_committed").await;
         let found = ends[&0].1;
         (found == end)
@@ -432,7 +430,7 @@ async fn the_reader_shows_what_a_consumer_is_shown() {
     }
     write(source, &topic, &some(1)).await;
     // The last marker follows the answer to the abort.
-    poll_until("all is decided", PATIENCE, async || {
+    poll_until("all is decided", HANG, async || {
         let stable = ends(&bootstrap, &topic, "read_committed").await[&0].1;
         let end = ends(&bootstrap, &topic, "read_uncommitted").await[&0].1;
         (stable == end)
