@@ -11,6 +11,12 @@ pub const SILENT: Duration = Duration::from_secs(10);
 /// A living source has this long to name a leader for the partition, or to send its records.
 pub const RECORDS: Duration = Duration::from_secs(60);
 
+/// True if a stop need not wait for the source at all. `has_failed` says that the last request to the cluster failed. This alone proves
+/// nothing: a single connection can hang while fetches get their answers.
+pub fn is_known_dead(has_failed: bool, silent_for: Option<Duration>, long_poll: Duration) -> bool {
+    has_failed && silent_for.is_none_or(|silent_for| silent_for > long_poll + REFUSED)
+}
+
 /// How long the source has been silent, after a question about the partition has got no answer.
 #[derive(Clone, Copy, Debug)]
 pub struct Silence {

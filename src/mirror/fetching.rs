@@ -315,10 +315,10 @@ impl Mirror {
             }
         };
         // A broker that refuses all partitions may belong to another cluster. Such an answer does not show that the source is reachable.
-        let refused = outcome
-            .partitions
-            .iter()
-            .filter(|p| !p.error_code.is_none());
+        // OFFSET_OUT_OF_RANGE does: only the leader of the partition knows its offsets.
+        let codes = outcome.partitions.iter().map(|p| p.error_code);
+        let refused =
+            codes.filter(|code| !code.is_none() && *code != ErrorCode::OFFSET_OUT_OF_RANGE);
         if refused.count() < wanted.len() {
             self.parts.source_contact.answered();
         }
@@ -629,6 +629,24 @@ mod tests {
         assert!(!rig.partition(key).may_append());
         rig.fetched(key, answer(30, 30, Vec::new()));
         assert!(rig.partition(key).may_append(), "the gap can be filled");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn only_a_broker_that_has_the_partition_shows_that_the_source_is_reachable() {
+        for (code, is_reachable) in [
+            (ErrorCode::NONE, true),
+            (ErrorCode::OFFSET_OUT_OF_RANGE, true),
+            (ErrorCode::UNKNOWN_TOPIC_OR_PARTITION, false),
+        ] {
+            let mut rig = Rig::new();
+            let key = rig.mirroring(10);
+            let contact = Arc::clone(&rig.mirror.parts.source_contact);
+            contact.failed(&std::io::Error::other("connection lost"));
+            let mut outcome = answer(10, 10, Vec::new());
+            outcome.partitions[0].error_code = code;
+            rig.fetched(key, outcome);
+            assert_eq!(contact.view().reachable, is_reachable, "{code}");
+        }
     }
 
     #[tokio::test(start_paused = true)]

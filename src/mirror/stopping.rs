@@ -50,10 +50,19 @@ fn warn_of_silence(mirror: &str, partition: &Partition) {
 }
 
 impl Mirror {
+    fn source_is_dead(&self) -> bool {
+        let contact = self.parts.source_contact.view();
+        let long_poll = self.parts.config.fetch.max_wait;
+        silence::is_known_dead(
+            contact.error.is_some(),
+            contact.since_last_answer,
+            long_poll,
+        )
+    }
+
     /// Begins a stop, or goes on with it. STOPPING is in the state topic. This owner or an earlier one wrote it.
     pub(super) fn stop(&mut self, key: PartitionKey) {
-        // A process that has just started may not have heard of its source yet.
-        let alive = self.parts.source_contact.view().error.is_none();
+        let alive = !self.source_is_dead();
         let Some(partition) = self.partitions.get_mut(&key) else {
             return;
         };
@@ -255,7 +264,7 @@ impl Mirror {
         generation: u64,
         found: Option<Undecided>,
     ) {
-        let alive = self.parts.source_contact.view().reachable;
+        let alive = !self.source_is_dead();
         let partition = self.partitions.get_mut(&key);
         let Some(partition) = partition.filter(|one| one.generation == generation) else {
             return;
@@ -473,6 +482,22 @@ mod tests {
             assert_eq!(rig.goal(key), Some(50), "{fault:?}");
             rig.pass_while_source_says(gone, key, Err(fault));
             assert!(rig.is_fencing(key), "{fault:?}");
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_failed_request_makes_a_stop_skip_the_last_records_only_if_the_source_is_silent_too()
+    {
+        for (silent_for, copies) in [(200, true), (1_100, false)] {
+            let mut rig = Rig::new();
+            let key = rig.mirroring(10);
+            rig.mirror.parts.source_contact.answered();
+            rig.pass_at_once(Duration::from_millis(silent_for));
+            let lost = std::io::Error::other("connection lost");
+            rig.mirror.parts.source_contact.failed(&lost);
+            rig.mirror
+                .saved(key, to(PartitionState::Stopping), Ok(Ok(2)));
+            assert_eq!(rig.stop(key).copies(), copies, "{silent_for} ms");
         }
     }
 
