@@ -56,7 +56,7 @@ pub(super) struct ProduceLane {
 
 impl ProduceLane {
     pub(super) fn list(&mut self, key: PartitionKey, partition: &mut Partition) {
-        partition.listed = true;
+        partition.listed_at = partition.leader.map(|(broker, _)| broker);
         let is_behind = partition.unfetched() > 0 || partition.queue.bytes() > BACKLOG_BYTES;
         match partition.queue.front() {
             // Thousands of small backlogs strain a broker as a large backlog does. A failover does not back off.

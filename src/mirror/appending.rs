@@ -340,7 +340,7 @@ impl Mirror {
         let Some(partition) = self.partitions.get_mut(&key) else {
             return;
         };
-        if partition.listed
+        if partition.listed_at == Some(lane.broker)
             || (partition.queue.is_empty() && partition.life.prefix().is_none())
             || partition.machine.cursor().is_none()
         {
@@ -442,9 +442,8 @@ impl Mirror {
             let Some(partition) = self.partitions.get_mut(&key) else {
                 continue;
             };
-            partition.listed = false;
-            let held = self.topics.is_held(&partition.name.topic);
-            if !held
+            if !partition.unlist(lane_key.broker)
+                || !self.topics.is_held(&partition.name.topic)
                 || !(partition.may_append() || partition.life.prefix().is_some())
                 || self.stopping
                 || partition
@@ -648,8 +647,9 @@ impl Mirror {
                 self.parts.destination.request_refresh();
                 // The partitions of this lane look for their leader again.
                 while let Some(key) = lane.pop() {
-                    if let Some(partition) = self.partitions.get_mut(&key) {
-                        partition.listed = false;
+                    if let Some(partition) = self.partitions.get_mut(&key)
+                        && partition.unlist(lane_key.broker)
+                    {
                         let effect = partition.machine.leader_moved();
                         self.effects.push_back((key, partition.generation, effect));
                     }
@@ -672,5 +672,39 @@ impl Mirror {
             lane.connection = None;
             lane.losses = lane.losses.saturating_add(1);
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::domain::types::BrokerId;
+    use crate::mirror::rig::{Rig, answer};
+    use crate::wire::empties::Empties;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_partition_does_not_wait_in_the_lane_of_its_deposed_leader() {
+        let mut rig = Rig::new();
+        let key = rig.mirroring(10);
+        let records = || {
+            let batch = Empties::default().batch(10, 20, usize::MAX, 0).unwrap();
+            answer(20, 20, vec![batch])
+        };
+        // The lanes of a rig never connect, so they send nothing, as to a frozen broker.
+        rig.fetched(key, records());
+        let old = rig.mirror.lane_of(key).unwrap();
+        rig.lead(Side::Destination, 2, 2);
+        rig.mirror.follow_destination_leaders();
+        rig.mirror.work();
+        rig.end_read(key, 10);
+        rig.agree(key, 10);
+        let new = rig.mirror.lane_of(key).unwrap();
+        assert_eq!(new.broker, BrokerId(2));
+        assert_eq!(rig.mirror.lanes[&new].listed, [key]);
+
+        rig.mirror.draft(old);
+        assert!(rig.mirror.lanes[&old].is_empty());
+        rig.mirror.draft(new);
+        assert_eq!(rig.partition(key).machine.in_flight(), 1);
     }
 }

@@ -49,8 +49,8 @@ pub(super) struct Partition {
     pub(super) queue: Queue,
     /// The broker's error message about the last refused batch.
     pub(super) refusal: Option<Arc<str>>,
-    /// The partition is in its lane's list of partitions that may have something to send.
-    pub(super) listed: bool,
+    /// The broker whose lane lists the partition as ready to send. Entries in the lanes of earlier leaders are void.
+    pub(super) listed_at: Option<BrokerId>,
     pub(super) logs: Logs,
     /// When the source last answered a fetch of the partition, or, during a stop, a question about it.
     pub(super) source_heard_at: Instant,
@@ -85,7 +85,7 @@ impl Partition {
             source: SourceLeader::default(),
             queue: Queue::new(LeaderEpoch::NONE),
             refusal: None,
-            listed: false,
+            listed_at: None,
             logs: Logs::default(),
             source_heard_at: Instant::now(),
             up_to_date: UpToDate::new(Instant::now()),
@@ -119,6 +119,11 @@ impl Partition {
     pub(super) fn drop_queue(&mut self) {
         let (cursor, is_filling) = (self.machine.cursor(), self.machine.is_filling());
         self.queue.clear(cursor, is_filling);
+    }
+
+    /// Takes the partition off the list of this broker's lane. False if the entry was void.
+    pub(super) fn unlist(&mut self, broker: BrokerId) -> bool {
+        self.listed_at.take_if(|at| *at == broker).is_some()
     }
 
     /// Stops fetching, sending and filling.

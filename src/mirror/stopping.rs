@@ -91,7 +91,7 @@ impl Mirror {
                 self.look_anew(key);
             } else {
                 // The partition may be listed as a backlog, but a failover does not back off.
-                partition.listed = false;
+                partition.listed_at = None;
                 self.list(key);
             }
         } else {
