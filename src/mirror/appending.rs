@@ -121,6 +121,7 @@ impl Mirror {
                 let fillers = Fillers {
                     key,
                     generation,
+                    permit: partition.permits.issue(self.parts.group.lease()),
                     partition: name,
                     producer_id: partition.machine.producer_id(),
                     producer_epoch,

@@ -10,6 +10,7 @@ use tokio::time::Instant;
 use tracing::{error, info, warn};
 
 use super::partition::{Partition, PartitionKey};
+use super::permit::Permit;
 use super::queue::{Hole, Queued};
 use super::{Event, Mirror};
 use crate::domain::align::OnGap;
@@ -36,6 +37,15 @@ const WIDE: i64 = 10_000;
 
 /// The result of the removal of a partition's first offsets: the new start of its log.
 pub(super) type Trimmed = (PartitionKey, u64, Result<i64, Option<PartitionFault>>);
+
+/// The order to remove the offsets of a partition below `start`.
+struct Removal {
+    key: PartitionKey,
+    generation: u64,
+    permit: Permit,
+    partition: TopicPartition,
+    start: i64,
+}
 
 impl Mirror {
     /// The source has answered a fetch from `offset` on. An answer without a batch proves nothing: a broker whose tiered storage is late
@@ -379,8 +389,7 @@ impl Mirror {
         if !self.parts.group.lease().may_decide() {
             return;
         }
-        let mut wanted: BTreeMap<BrokerId, Vec<(PartitionKey, u64, TopicPartition, i64)>> =
-            BTreeMap::new();
+        let mut wanted: BTreeMap<BrokerId, Vec<Removal>> = BTreeMap::new();
         let now = Instant::now();
         for key in keys {
             let Some(partition) = self.partitions.get_mut(key) else {
@@ -400,12 +409,13 @@ impl Mirror {
             };
             partition.life.set_trim(Trim::InFlight);
             partition.logs.expect_start(start);
-            wanted.entry(broker).or_default().push((
-                *key,
-                partition.generation,
-                partition.name.clone(),
+            wanted.entry(broker).or_default().push(Removal {
+                key: *key,
+                generation: partition.generation,
+                permit: partition.permits.issue(self.parts.group.lease()),
+                partition: partition.name.clone(),
                 start,
-            ));
+            });
         }
         for (broker, wanted) in wanted {
             let (cluster, timeout) = (self.parts.destination.clone(), self.parts.request_timeout);
@@ -466,24 +476,28 @@ const TRIM_PAUSE: Duration = Duration::from_secs(30);
 async fn trim_at(
     cluster: &Cluster,
     broker: BrokerId,
-    wanted: Vec<(PartitionKey, u64, TopicPartition, i64)>,
+    wanted: Vec<Removal>,
     timeout: Duration,
 ) -> Vec<Trimmed> {
-    let parts: Vec<_> = wanted
+    let connection = cluster.broker(broker, Lane::Control).await;
+    let (sent, outdated): (Vec<_>, Vec<_>) = wanted.iter().partition(|one| one.permit.holds());
+    let parts: Vec<_> = sent
         .iter()
-        .map(|(_, _, name, start)| (name.clone(), *start))
+        .map(|one| (one.partition.clone(), one.start))
         .collect();
-    let answers = match cluster.broker(broker, Lane::Control).await {
-        Ok(connection) => delete_records(&connection, &parts, timeout).await.ok(),
-        Err(_) => None,
+    let answers = match connection {
+        Ok(connection) if !parts.is_empty() => {
+            delete_records(&connection, &parts, timeout).await.ok()
+        }
+        _ => None,
     };
     let mut answers = answers.unwrap_or_default().into_iter();
-    let outcomes = wanted.into_iter().map(|(key, generation, _, _)| {
+    let outcomes = sent.into_iter().chain(outdated).map(|one| {
         let outcome = match answers.next() {
             Some((_, outcome)) => outcome.map_err(Some),
             None => Err(None),
         };
-        (key, generation, outcome)
+        (one.key, one.generation, outcome)
     });
     outcomes.collect()
 }

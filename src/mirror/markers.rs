@@ -11,6 +11,7 @@ use futures::future::BoxFuture;
 
 use super::Event;
 use super::partition::PartitionKey;
+use super::permit::Permit;
 use crate::domain::append::FillAnswer;
 use crate::domain::types::{BrokerId, ProducerEpoch, ProducerId, TopicPartition};
 use crate::kafka::cluster::{Cluster, Lane};
@@ -47,6 +48,7 @@ impl MarkerLane {
 pub(super) struct Fillers {
     pub(super) key: PartitionKey,
     pub(super) generation: u64,
+    pub(super) permit: Permit,
     pub(super) partition: TopicPartition,
     pub(super) producer_id: ProducerId,
     pub(super) producer_epoch: ProducerEpoch,
@@ -147,15 +149,21 @@ async fn write(
     sent: &[Fillers],
     timeout: Duration,
 ) -> Vec<FillAnswer> {
-    let response = match cluster.broker(lane.broker, lane.lane()).await {
-        Ok(connection) => connection.call(&request(sent), timeout).await.ok(),
-        Err(_) => None,
+    let connection = cluster.broker(lane.broker, lane.lane()).await;
+    let request = request(sent);
+    let response = match connection {
+        Ok(connection) if !request.markers.is_empty() => {
+            connection.call(&request, timeout).await.ok()
+        }
+        _ => None,
     };
     answers(sent, response.unwrap_or_default())
 }
 
+/// The request leaves out fillers whose permit has ended.
 fn request(sent: &[Fillers]) -> WriteTxnMarkersRequest {
-    let markers = sent.iter().flat_map(|one| {
+    let permitted = sent.iter().filter(|one| one.permit.holds());
+    let markers = permitted.flat_map(|one| {
         let marker = WritableTxnMarker {
             producer_id: one.producer_id,
             producer_epoch: one.producer_epoch,
@@ -210,13 +218,20 @@ fn answers(sent: &[Fillers], response: WriteTxnMarkersResponse) -> Vec<FillAnswe
 
 #[cfg(test)]
 mod tests {
+    use std::sync::LazyLock;
+
     use super::*;
+    use crate::kafka::group::GroupHandle;
+    use crate::mirror::permit::Permits;
     use crate::wire::api::txn_markers::{
         WritableTxnMarkerPartitionResult, WritableTxnMarkerResult, WritableTxnMarkerTopicResult,
     };
 
     fn fillers(index: i32, count: i64) -> Fillers {
+        static PERMITS: LazyLock<Permits> = LazyLock::new(Permits::default);
+        let (_, group) = GroupHandle::alone(Duration::from_secs(3600));
         Fillers {
+            permit: PERMITS.issue(group.lease()),
             key: 7,
             generation: 1,
             partition: TopicPartition::new("t", index),
@@ -278,5 +293,15 @@ mod tests {
                 FillAnswer::Lost
             ]
         );
+    }
+
+    #[test]
+    fn a_request_has_no_fillers_whose_permit_has_ended() {
+        let (_, group) = GroupHandle::alone(Duration::from_secs(3600));
+        let outdated = Fillers {
+            permit: Permits::default().issue(group.lease()),
+            ..fillers(0, 3)
+        };
+        assert_eq!(request(&[outdated, fillers(1, 2)]).markers.len(), 2);
     }
 }

@@ -27,6 +27,7 @@ mod markers;
 mod model;
 mod pacing;
 mod partition;
+mod permit;
 mod probing;
 mod queue;
 mod reads;

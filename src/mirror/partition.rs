@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
+use super::permit::Permits;
 use super::queue::Queue;
 use super::recorded::{Recorded, Wish};
 use super::source_leader::SourceLeader;
@@ -38,6 +39,8 @@ pub(super) struct Partition {
     pub(super) machine: AppendMachine,
     /// Rises with each new machine. Results for an earlier machine are dropped.
     pub(super) generation: u64,
+    /// Replaced with the machine.
+    pub(super) permits: Permits,
     /// Rises each time the machine gets a position. Answers to requests from before are dropped.
     pub(super) round: u64,
     /// The destination leader that the machine last asked, and its epoch.
@@ -79,6 +82,7 @@ impl Partition {
             life: Life::Unknown,
             machine: AppendMachine::new(config),
             generation: 0,
+            permits: Permits::default(),
             round: 0,
             leader: None,
             lane_losses: 0,
@@ -105,6 +109,7 @@ impl Partition {
     pub(super) fn renew(&mut self, config: AppendConfig) {
         self.machine = AppendMachine::new(config);
         self.generation = self.generation.saturating_add(1);
+        self.permits = Permits::default();
         self.round = self.round.saturating_add(1);
         self.life.set_incomparable(None);
         self.refusal = None;

@@ -15,6 +15,9 @@ use crate::kafka::cluster::Side;
 /// Schedules of an ordinary run; `TRUEMIRROR_SCHEDULES` says another number.
 const SCHEDULES: u64 = 2_000;
 
+/// Schedules that have found faults. Every run without `TRUEMIRROR_SEED` repeats them.
+const ONCE_FAILED: [u64; 4] = [17_683, 36_496, 53_236, 59_196];
+
 /// A thread ends after this many failed schedules.
 const FAILURES: usize = 5;
 
@@ -173,7 +176,10 @@ fn a_copy_never_differs_and_every_partition_reaches_what_is_wanted() {
         let _shown_already = shown.without_time().with_ansi(false).try_init();
     }
     let number = |name| std::env::var(name).ok().and_then(|text| text.parse().ok());
-    let first = number("TRUEMIRROR_SEED").unwrap_or(1);
+    let (first, again) = match number("TRUEMIRROR_SEED") {
+        Some(seed) => (seed, [].as_slice()),
+        None => (1, ONCE_FAILED.as_slice()),
+    };
     let schedules = number("TRUEMIRROR_SCHEDULES").unwrap_or(SCHEDULES);
     let fails = |seed: &u64| {
         let mut runtime = tokio::runtime::Builder::new_current_thread();
@@ -183,7 +189,8 @@ fn a_copy_never_differs_and_every_partition_reaches_what_is_wanted() {
     let cores = std::thread::available_parallelism().unwrap().get();
     let failed: Vec<u64> = std::thread::scope(|scope| {
         let share = |core| {
-            let seeds = (first..first + schedules).skip(core).step_by(cores);
+            let seeds = again.iter().copied().chain(first..first + schedules);
+            let seeds = seeds.skip(core).step_by(cores);
             scope.spawn(move || seeds.filter(fails).take(FAILURES).collect::<Vec<_>>())
         };
         let threads: Vec<_> = (0..cores).map(share).collect();
