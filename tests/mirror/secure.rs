@@ -1,7 +1,7 @@
 //! Clusters that want to know who is there: every protocol and mechanism, secrets that change while records flow, and set-ups that
 //! are wrong. The reader that judges equality uses the brokers' plain internal listener.
 
-use std::sync::OnceLock;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use kafka_protocol::messages::CreateAclsRequest;
@@ -9,7 +9,9 @@ use kafka_protocol::messages::create_acls_request::AclCreation;
 use kafka_protocol::protocol::StrBytes;
 use serde_json::Value;
 use tokio::io::AsyncWriteExt;
-use tokio::time::{Instant, sleep};
+use tokio::net::TcpStream;
+use tokio::time::{Instant, sleep, timeout};
+use tokio_rustls::TlsConnector;
 
 use crate::support::checker::{CheckOptions, assert_equal};
 use crate::support::daemon::{Daemon, config, state_topic};
@@ -27,7 +29,7 @@ use crate::support::security::{
 use crate::support::segments::assert_copied_batches;
 use crate::support::status::{count, partitions, scaled};
 use crate::support::steps::{wait_mirroring, wait_shared};
-use crate::support::{poll_until, started_once};
+use crate::support::{HANG, poll_until, started_once};
 
 const SOON: Duration = Duration::from_secs(60);
 
@@ -51,6 +53,18 @@ pub(crate) struct SecurePair {
     pub(crate) destination: KafkaCluster,
 }
 
+/// Waits until the broker shows its certificate. On a busy machine its first handshake can take longer than `connect_timeout`.
+async fn wait_for_tls(cluster: &KafkaCluster) {
+    let trusts_nobody = rustls::ClientConfig::builder()
+        .with_root_certificates(rustls::RootCertStore::empty())
+        .with_no_client_auth();
+    let stream = TcpStream::connect(cluster.bootstrap()).await.unwrap();
+    let name = "localhost".try_into().unwrap();
+    let handshake = TlsConnector::from(Arc::new(trusts_nobody)).connect(name, stream);
+    let error = timeout(HANG, handshake).await.unwrap().unwrap_err();
+    assert!(error.to_string().contains("UnknownIssuer"), "{error}");
+}
+
 /// The pair in `place`, started at the first call.
 async fn pair(
     place: &'static OnceLock<SecurePair>,
@@ -63,6 +77,9 @@ async fn pair(
         let (source, destination) = tokio::join!(side("secure-source"), side("secure-destination"));
         for side in [&source, &destination] {
             add_scram_user(side, "mirror", PASSWORD).await;
+            if protocol.ends_with("SSL") {
+                wait_for_tls(side).await;
+            }
         }
         SecurePair {
             authority,
