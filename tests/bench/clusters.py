@@ -180,7 +180,7 @@ class Ends:
 
 
 def produce(options, source, directory):
-    """Fills the source topic once, with lines of text that compress like business data."""
+    """Appends lines of text to the source topic. They compress like business data."""
     rng = random.Random(1)
     words = ["".join(rng.choices(string.ascii_lowercase, k=rng.randint(3, 10))) for _ in range(2000)]
     payload = directory / "payload"
@@ -195,13 +195,13 @@ def produce(options, source, directory):
                   "enable.idempotence=false", f"compression.type={options.codec}", "buffer.memory=134217728",
                   f"max.request.size={max(1 << 20, 2 * options.batch_bytes)}"]
     count = options.size // options.record_bytes
-    begin = time.monotonic()
+    wanted, begin = Topic(source).records + count, time.monotonic()
     printed = checked(["java", "-Xmx512m", *KAFKA_JVM, "-cp", source.class_path, "org.apache.kafka.tools.ProducerPerformance",
                        "--topic", TOPIC, "--num-records", str(count), "--throughput", "-1", "--payload-file", payload,
                        "--producer-props", *properties])
     (directory / "producer.log").write_text(printed)
     topic = Topic(source)
-    assert topic.records == count, f"produced {count} records, the source holds {topic.records}"
+    assert topic.records == wanted, f"produced {wanted} records, the source holds {topic.records}"
     say(f"produced in {time.monotonic() - begin:.0f} s")
     return topic
 

@@ -70,12 +70,22 @@ class Pair:
 
     def copy(self, name, case=None):
         """Copies the source topic into a new topic. Kafka's consumer checks truemirror's first copy of each case."""
+        self.destination.create_topic(TOPIC, self.options.partitions, self.options.brokers)
+        result = self.catch_up(name)
+        if name in OURS and (name, case) not in self.checked:
+            self.checked.add((name, case))
+            assert self.digest and self.destination.digest(TOPIC) == self.digest, f"{name}: the copy differs from the source"
+        self.destination.delete_topic(TOPIC)
+        return result
+
+    def catch_up(self, name, mirror=None):
+        """Runs a copier until the destination topic has all records."""
         source, destination, partitions = self.source, self.destination, self.options.partitions
-        destination.create_topic(TOPIC, partitions, self.options.brokers)
         wanted = source.ends(partitions).look()
         total = sum(wanted.values())
         ends = destination.ends(partitions)
-        process, log = self.start(name, TOPIC)
+        copied = sum(ends.look().values())
+        process, log = self.start(name, TOPIC, mirror)
         begin, first = time.monotonic(), None
 
         def cpu():
@@ -85,7 +95,7 @@ class Pair:
             time.sleep(max(0.02, partitions / 2000))
             seen = sum(ends.look().values())
             now = time.monotonic()
-            if seen > 0 and first is None:
+            if seen > copied and first is None:
                 first = (now, seen, cpu())
             if seen >= total:
                 break
@@ -97,19 +107,15 @@ class Pair:
         end(process, 15)
         found = ends.look()
         assert found == wanted, f"{name}: the destination ends at {found}, the source at {wanted}"
-        if name in OURS and (name, case) not in self.checked:
-            self.checked.add((name, case))
-            assert self.digest and destination.digest(TOPIC) == self.digest, f"{name}: the copy differs from the source"
-        destination.delete_topic(TOPIC)
         # The records of the first look came before the clock was started.
         gigabytes = self.topic.bytes * (total - first_seen) / total / 1e9
         used = ((last - before) / gigabytes for before, last in zip(first_cpu, last_cpu))
         return Result(gigabytes * 1e3 / (now - first_at), *used, peak, first_at - begin, first_at, now)
 
-    def start(self, name, topics):
-        """Starts a copier that remembers no earlier copy. Returns its process and its log."""
+    def start(self, name, topics, mirror=None):
+        """Starts a copier for this mirror, or for a new mirror. Returns its process and its log."""
         self.started += 1
-        self.mirror = f"{name}{self.started}"
+        self.mirror = mirror or f"{name}{self.started}"
         if name == "limit":
             command = [self.programs[name], self.source_servers, self.destination.servers, topics, self.options.acks]
         elif name == "mm2":

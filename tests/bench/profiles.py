@@ -4,6 +4,7 @@ import os
 import time
 import urllib.request
 
+from clusters import TOPIC, produce
 from copies import Pair, Result
 from link import Link
 from probes import Probe, consumer, milliseconds, producer
@@ -66,24 +67,42 @@ def wan(options, directory):
 
 def catch_up(options, directory):
     pair = Pair(options, directory)
+    beside_a_producer(options, pair, pair.fill, pair.copy)
+
+
+def outage(options, directory):
+    assert not {"limit", "mm2"} & set(options.only), "only truemirror can continue this copy; remove limit and mm2 from --only"
+    pair = Pair(options, directory)
+    pair.source.create_topic(TOPIC, options.partitions, 1)
+    pair.destination.create_topic(TOPIC, options.partitions, options.brokers)
+
+    def copy(name):
+        pair.topic = produce(options, pair.source, directory)
+        return pair.catch_up(name, "outage")
+    beside_a_producer(options, pair, lambda: [copy("truemirror") for _ in range(2)], copy)
+    pair.expect_equal(TOPIC)
+
+
+def beside_a_producer(options, pair, warm_up, copy):
+    """Prints the latency of a producer at the destination, without a copy and during the copies."""
     pair.destination.create_topic("own", 1, options.brokers)
     port = pair.destination.leader("own")
     client, batch = Client(port), small_batch()
     for _ in range(20_000):
         client.produce("own", 0, batch)
-    pair.fill()
+    warm_up()
     quiet, latencies = [], {}
 
-    def copy(name):
+    def measure(name):
         # The speed of a shared machine changes within minutes, so each copy has a part of the baseline right before it.
         probe = Probe(producer(port, "own", 200))
         time.sleep(options.seconds / options.runs / len(options.only))
         quiet.extend(took for _, took in probe.end())
         probe = Probe(producer(port, "own", 200))
-        result = pair.copy(name)
+        result = copy(name)
         latencies.setdefault(name, []).extend(took for at, took in probe.end() if result.first_at <= at <= result.last_at)
         return result
-    ratios(table(options.runs, {name: lambda name=name: copy(name) for name in options.only}))
+    ratios(table(options.runs, {name: lambda name=name: measure(name) for name in options.only}))
     say(f"{'own producer':<22}  median ms   p99 ms   p99 / no copy")
     for label, some in {"no copy": quiet, **latencies}.items():
         p99 = milliseconds(some, 0.99)
