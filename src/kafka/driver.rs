@@ -181,7 +181,7 @@ impl Drop for PoisonAtEnd {
 /// Runs a connection until it ends.
 pub(super) async fn run<S>(
     stream: S,
-    queue: mpsc::Receiver<SegmentedFrame>,
+    mut queue: mpsc::Receiver<SegmentedFrame>,
     shared: Arc<Shared>,
     peer: Arc<str>,
 ) where
@@ -190,9 +190,10 @@ pub(super) async fn run<S>(
     let poison = PoisonAtEnd(Arc::clone(&shared));
     // Only this task uses the two halves.
     let (read, write) = tokio::io::split(stream);
+    // The queue stays open until the reason is stored. A caller would take a closed queue for a full queue.
     let reason = tokio::select! {
         reason = read_answers(read, &shared) => reason,
-        reason = write_frames(write, queue, &shared) => reason,
+        reason = write_frames(write, &mut queue, &shared) => reason,
         reason = watch_deadlines(&shared) => reason,
         () = shared.close.notified() => LostReason::Closed,
     };
@@ -211,7 +212,7 @@ pub(super) async fn run<S>(
 
 async fn write_frames(
     mut write: impl AsyncWrite + Unpin,
-    mut queue: mpsc::Receiver<SegmentedFrame>,
+    queue: &mut mpsc::Receiver<SegmentedFrame>,
     shared: &Shared,
 ) -> LostReason {
     while let Some(mut frames) = queue.recv().await {
