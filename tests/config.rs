@@ -850,3 +850,27 @@ fn init_without_a_person_says_what_is_missing_and_writes_nothing() {
     }
     assert_eq!(std::fs::read_dir(directory.path()).unwrap().count(), 0);
 }
+
+#[test]
+fn init_names_the_errors_of_the_plain_try_and_of_the_try_with_tls() {
+    let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let address = listener.local_addr().unwrap().to_string();
+    std::thread::spawn(move || listener.incoming().for_each(drop));
+    let directory = tempfile::tempdir().unwrap();
+    let output = Command::new(env!("CARGO_BIN_EXE_truemirror"))
+        .args(["init", "--source", &address, "--config"])
+        .arg(directory.path().join("truemirror.toml"))
+        .stdin(Stdio::null())
+        .output()
+        .unwrap();
+    let said = String::from_utf8(output.stderr).unwrap();
+    let (plain, tls) = said.split_once("a second try with TLS").expect(&said);
+    assert!(
+        plain.contains("does not answer as a Kafka broker"),
+        "{said}"
+    );
+    assert!(
+        tls.contains("closed the connection during the TLS handshake"),
+        "{said}"
+    );
+}

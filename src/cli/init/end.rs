@@ -48,7 +48,7 @@ impl End {
         let mut before_tls = None;
         loop {
             let security = keys.security(self.security)?;
-            let mut error = match metadata(self.side, &servers, &security).await? {
+            let error = match metadata(self.side, &servers, &security).await? {
                 Ok(metadata) => {
                     let found = Found {
                         servers,
@@ -61,19 +61,14 @@ impl End {
                 Err(error) => error,
             };
             let mut lack = lack(&error, &keys);
-            match (lack, before_tls.take()) {
-                (Some(Lack::Tls), _) => {
-                    keys.tls = true;
-                    before_tls = Some(error);
-                    continue;
-                }
-                // The port does not speak TLS either.
-                (None, Some(before)) => {
-                    keys.tls = false;
-                    error = before;
-                }
-                _ => {}
+            if lack == Some(Lack::Tls) {
+                keys.tls = true;
+                before_tls = Some(error);
+                continue;
             }
+            let plain_error = before_tls.take().filter(|_| lack.is_none());
+            // TLS did not help either.
+            keys.tls &= plain_error.is_none();
             if let Some(Lack::Mechanism(name)) = lack
                 && keys.get("sasl_mechanism").is_none()
             {
@@ -90,9 +85,16 @@ impl End {
                     continue;
                 }
             }
-            let reason = match error {
-                ClusterError::ClosedAtOnce { side, .. } => format!("the {side} asks for a login"),
-                error => chain(&error).to_string(),
+            let reason = match (error, plain_error) {
+                (ClusterError::ClosedAtOnce { side, .. }, _) => {
+                    format!("the {side} asks for a login")
+                }
+                (error, Some(plain)) => format!(
+                    "{}; a second try with TLS failed too: {}",
+                    chain(&plain),
+                    chain(&error)
+                ),
+                (error, None) => chain(&error).to_string(),
             };
             let Some(person) = person else {
                 let remedy = lack.take().map(|lack| lack.remedy(self.security));
