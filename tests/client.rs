@@ -9,8 +9,10 @@
 mod support;
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::pin::Pin;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, OnceLock};
+use std::task::{Context, Poll};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -18,7 +20,7 @@ use futures::future::BoxFuture;
 use kafka_protocol::messages::{DescribeClusterRequest, MetadataRequest, MetadataResponse};
 use support::HANG;
 use support::fake_broker::{Asked, FakeBroker, Reply, Script, answer_metadata, metadata, serve};
-use tokio::io::DuplexStream;
+use tokio::io::{AsyncRead, DuplexStream, ReadBuf};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 use tokio_util::task::TaskTracker;
@@ -104,6 +106,51 @@ async fn requests_leave_in_the_order_of_calls_and_answers_find_their_callers() {
     for (number, pending) in (1..=8).zip(pending) {
         assert_eq!(pending.await.unwrap().throttle_time_ms, -number);
     }
+}
+
+/// Calls a function when its connection drops it.
+struct Watched<R>(R, Box<dyn FnMut() + Send>);
+
+impl<R: AsyncRead + Unpin> AsyncRead for Watched<R> {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<std::io::Result<()>> {
+        Pin::new(&mut self.0).poll_read(context, buffer)
+    }
+}
+
+impl<R> Drop for Watched<R> {
+    fn drop(&mut self) {
+        self.1();
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_request_at_the_end_of_a_connection_gets_the_reason_of_the_end() {
+    let (ours, theirs) = tokio::io::duplex(64 * 1024);
+    let mut broker = JoinSet::new();
+    broker.spawn(serve(theirs, |_| None));
+    let established = Arc::new(OnceLock::<Connection>::new());
+    let (asked, mut answers) = tokio::sync::mpsc::channel(1);
+    let connection = Arc::clone(&established);
+    let ask = move || {
+        let connection = connection.get().unwrap();
+        let answer = connection.enqueue(&ListOffsetsRequest::default(), SECOND);
+        assert!(asked.try_send(answer).is_ok());
+    };
+    let (read, write) = tokio::io::split(ours);
+    let stream = tokio::io::join(Watched(read, Box::new(ask)), write);
+    let (options, tasks) = (ConnectionOptions::default(), TaskTracker::new());
+    let connection = Connection::establish(stream, "test", options, &tasks, PATIENCE).await;
+    established.set(connection.unwrap()).unwrap();
+    broker.abort_all();
+    let error = answers.recv().await.unwrap().await.unwrap_err();
+    assert!(
+        matches!(&error, RequestError::Lost { reason, .. } if matches!(**reason, LostReason::ClosedByPeer)),
+        "{error:?}"
+    );
 }
 
 #[tokio::test(start_paused = true)]

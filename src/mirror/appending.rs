@@ -687,12 +687,9 @@ mod tests {
     async fn a_partition_does_not_wait_in_the_lane_of_its_deposed_leader() {
         let mut rig = Rig::new();
         let key = rig.mirroring(10);
-        let records = || {
-            let batch = Empties::default().batch(10, 20, usize::MAX, 0).unwrap();
-            answer(20, 20, vec![batch])
-        };
+        let batch = Empties::default().batch(10, 20, usize::MAX, 0).unwrap();
         // The lanes of a rig never connect, so they send nothing, as to a frozen broker.
-        rig.fetched(key, records());
+        rig.fetched(key, answer(20, 20, vec![batch]));
         let old = rig.mirror.lane_of(key).unwrap();
         rig.lead(Side::Destination, 2, 2);
         rig.mirror.follow_destination_leaders();
