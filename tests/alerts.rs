@@ -15,7 +15,6 @@ mod support;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::time::Duration;
 
 use regex::Regex;
 use serde::Deserialize;
@@ -385,7 +384,7 @@ async fn a_daemon_that_reaches_nothing_is_not_loaded_and_says_for_how_long() {
         })
     };
     let start = contact(&first);
-    poll_until("the ages grow", Duration::from_secs(20), async || {
+    poll_until("the ages grow", async || {
         let now = contact(&parse(&daemon.metrics().await?));
         if now.iter().zip(&start).all(|(now, start)| now > start) {
             Ok(())

@@ -34,7 +34,6 @@ use truemirror::wire::consumer_protocol::{ConsumerProtocolSubscription, decode};
 use truemirror::wire::error_code::ErrorCode;
 use truemirror::wire::schema::Request;
 
-const SOON: Duration = Duration::from_secs(60);
 /// Long enough for a machine that has other things to do: a heartbeat that is answered within a quarter of it is no failure.
 const SESSION: Duration = Duration::from_secs(9);
 /// From heartbeat to heartbeat.
@@ -253,7 +252,7 @@ impl Member {
     }
 
     async fn until(&self, what: &str, right: impl Fn(&Fake, &GroupHandle) -> bool + Send + Sync) {
-        poll_until(what, SOON, async || {
+        poll_until(what, async || {
             let fake = self.fake();
             let refusal = || format!("{:?} {:?} {:?}", fake.asked, fake.joins, self.handle);
             right(&fake, &self.handle).then_some(()).ok_or_else(refusal)

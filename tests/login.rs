@@ -796,7 +796,7 @@ async fn a_token_endpoint_that_is_away_at_a_renewal_is_asked_again_while_the_ses
     let connection = connect_to(address, &secured).await.unwrap();
     assert_eq!((endpoint.given(), endpoint.refused()), (1, 0));
     endpoint.refuse_next(3);
-    support::poll_until("the login is renewed", 2 * HANG, async || {
+    support::poll_until("the login is renewed", async || {
         let given = endpoint.given();
         (given > 1).then_some(()).ok_or_else(|| given.to_string())
     })

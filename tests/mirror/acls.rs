@@ -2,7 +2,6 @@
 //! have an authorizer, to which everybody is a super user who does not log in.
 
 use std::collections::BTreeSet;
-use std::time::Duration;
 
 use kafka_protocol::messages::create_acls_request::AclCreation;
 use kafka_protocol::messages::delete_acls_request::DeleteAclsFilter;
@@ -19,8 +18,6 @@ use crate::support::producer::records;
 use crate::support::security::with_sasl;
 use crate::support::status::{wait_mirrored, wait_rounds};
 use crate::support::steps::{arrives, produce, reconfigure, wait_in};
-
-const SOON: Duration = Duration::from_secs(60);
 
 // Kafka's numbers.
 const ANY: i8 = 1;
@@ -107,7 +104,7 @@ pub(super) async fn create(cluster: &KafkaCluster, rules: &[Rule]) {
     let answer = cluster.admin(3, &request).await;
     let created = answer.results.iter().all(|result| result.error_code == 0);
     assert!(created, "{answer:?}");
-    poll_until("the rules are known", SOON, async || {
+    poll_until("the rules are known", async || {
         let found = all(cluster).await;
         let known = rules.iter().all(|rule| found.contains(rule));
         known.then_some(()).ok_or_else(|| format!("{found:#?}"))
@@ -173,7 +170,7 @@ pub(super) async fn all(cluster: &KafkaCluster) -> BTreeSet<Rule> {
 /// Waits until a cluster has exactly these rules.
 pub(super) async fn wait_rules(cluster: &KafkaCluster, wanted: &[Rule]) {
     let wanted: BTreeSet<Rule> = wanted.iter().cloned().collect();
-    poll_until("the rules are there", SOON, async || {
+    poll_until("the rules are there", async || {
         let found = all(cluster).await;
         (found == wanted)
             .then_some(())
@@ -189,7 +186,7 @@ const VERBOSE: [(&str, &str); 1] = [("RUST_LOG", "info,truemirror::sync::acls=de
 async fn wait_looks(daemon: &Daemon, words: &str) {
     let count = || daemon.log_lines_with(&["DEBUG", words]).len();
     let before = count();
-    poll_until(words, SOON, async || {
+    poll_until(words, async || {
         (count() >= before + 3)
             .then_some(())
             .ok_or_else(|| count().to_string())
@@ -222,7 +219,7 @@ async fn mirrored(
     let text = text.replace("max = \"200ms\"", "max = \"1s\"");
     let mut daemon = Daemon::start_with(&text, environment);
     arrives(source, destination, &[&topic]).await;
-    wait_mirrored(&mut daemon, &topic, 0, SOON).await;
+    wait_mirrored(&mut daemon, &topic, 0).await;
     (daemon, topic)
 }
 
@@ -322,7 +319,7 @@ async fn y17_a_rule_goes_when_it_goes_at_the_source_and_never_one_of_the_destina
     let copied = "truemirror_acls_copied_total";
     assert_eq!(daemon.metric_sum(copied, &[]).await, 0.0);
     delete(destination, Some(&three)).await;
-    poll_until("it is copied again", SOON, async || {
+    poll_until("it is copied again", async || {
         let count = daemon.metric_sum(copied, &[]).await;
         (count >= 1.0)
             .then_some(())
@@ -336,7 +333,7 @@ async fn y17_a_rule_goes_when_it_goes_at_the_source_and_never_one_of_the_destina
     delete(source, None).await;
     wait_looks(&daemon, "ACLs stay as they are").await;
     delete_when_restored(&mut daemon).await;
-    poll_until("it is said what stays", SOON, async || {
+    poll_until("it is said what stays", async || {
         let said = daemon.log_lines_with(&["INFO", "copied ACLs stay", "acls=1"]);
         (said.len() == 1)
             .then_some(())

@@ -2,7 +2,6 @@
 //! that were stopped.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 use kafka_protocol::messages::{DeleteGroupsRequest, GroupId};
 use kafka_protocol::protocol::StrBytes;
@@ -16,15 +15,13 @@ use crate::support::kafka::{ConfigOf, KafkaCluster, shared_pair, unique};
 use crate::support::operate::{check, done, planned};
 use crate::support::producer::records;
 use crate::support::steps::{arrives, end_of, produce, start, wait_config, wait_in};
-use crate::support::{client, poll_until};
-
-const SOON: Duration = Duration::from_secs(60);
+use crate::support::{HANG, client, poll_until};
 
 async fn delete_group(cluster: &KafkaCluster, group: &str) {
     let name = GroupId(StrBytes::from_string(group.into()));
     let request = DeleteGroupsRequest::default().with_groups_names(vec![name]);
     let broker = cluster.internal_address(coordinator(cluster, group).await);
-    let answer = client::call(broker, 2, &request, SOON).await.unwrap();
+    let answer = client::call(broker, 2, &request, HANG).await.unwrap();
     assert_eq!(answer.results[0].error_code, 0, "{answer:?}");
 }
 
@@ -39,7 +36,7 @@ async fn a_group_that_the_destination_forgot_comes_back_and_new_metadata_follows
     let _daemon = Daemon::start(&config(&from, &to, &[&topic], &extra));
     let arrives = async |metadata: &str| {
         let wanted = BTreeMap::from([((topic.clone(), 0), (42, metadata.to_owned()))]);
-        poll_until("the offset arrives", SOON, async || {
+        poll_until("the offset arrives", async || {
             let found = committed(destination, &group).await;
             (found == wanted)
                 .then_some(())
@@ -72,7 +69,7 @@ async fn records_are_kept_after_a_stop_as_the_defaults_of_the_source_have_it() {
     let stop = ["stop", "--mirror", "test", "--topics", &topic, "--yes"];
     done(&mut daemon, &stop).await;
     wait_in(&mut daemon, &topic, 0, "STOPPED").await;
-    poll_until("the topic is given back", SOON, async || {
+    poll_until("the topic is given back", async || {
         let said = daemon.log_lines_with(&["topic has its own configs again", &topic]);
         (!said.is_empty()).then_some(()).ok_or_else(String::new)
     })
@@ -106,7 +103,7 @@ async fn a_retention_that_is_put_back_again_and_again_is_held_and_told_once() {
         wait_config(destination, &topic, "retention.ms", "-1").await;
     };
     let said = || daemon.log_lines_with(&["WARN", "strimzi.io/pause-reconciliation", &topic]);
-    poll_until("the other program is named", SOON, async || {
+    poll_until("the other program is named", async || {
         change().await;
         (!said().is_empty()).then_some(()).ok_or_else(String::new)
     })
@@ -132,7 +129,7 @@ async fn a_stopped_topic_is_not_deleted_by_another_mirror_until_an_operator_star
     let has = |mirror: &Value| mirror["partitions"][0]["lag_records"] == 0;
     let refused = |mirror: &Value, words: &str| mirror["topic_errors"].to_string().contains(words);
     let status = daemon
-        .wait_until("one has it, the other is refused", SOON, |status| {
+        .wait_until("one has it, the other is refused", |status| {
             let (a, b) = (&status["mirrors"][0], &status["mirrors"][1]);
             let words = "mirrors this topic";
             (has(a) && refused(b, words)) || (has(b) && refused(a, words))
@@ -144,7 +141,7 @@ async fn a_stopped_topic_is_not_deleted_by_another_mirror_until_an_operator_star
     let stop = ["stop", "--mirror", &owner, "--topics", &topic, "--yes"];
     done(&mut daemon, &stop).await;
     let words = format!("truemirror start --mirror {other} --topics {topic}");
-    poll_until("the topic is its owner's", SOON, async || {
+    poll_until("the topic is its owner's", async || {
         let said = daemon.log_lines_with(&["topic has its own configs again", &topic]);
         (!said.is_empty()).then_some(()).ok_or_else(String::new)
     })
@@ -152,7 +149,7 @@ async fn a_stopped_topic_is_not_deleted_by_another_mirror_until_an_operator_star
     let end = end_of(destination, &topic).await;
     produce(destination, &topic, 0, &records(2, 7)).await;
     daemon
-        .wait_until("the other leaves it alone", SOON, |status| {
+        .wait_until("the other leaves it alone", |status| {
             let mut mirrors = status["mirrors"].as_array().unwrap().iter();
             mirrors.any(|mirror| refused(mirror, &words))
         })

@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use crate::support::HANG;
 use crate::support::daemon::{Daemon, config};
 use crate::support::kafka::{KafkaCluster, shared_pair, unique};
 use crate::support::pairs::proxied_pair;
@@ -62,9 +61,7 @@ async fn a_limit_explains_the_lag_lets_other_partitions_pass_and_ends_with_a_rel
         let mut daemon = Daemon::start(&config(&from, &to, &[&behind, &current], &limit));
         let key = format!("mirror.{table}.max_bytes_per_second");
         daemon
-            .wait_until(&key, HANG, |status| {
-                reason(status, &behind, 0).contains(&key)
-            })
+            .wait_until(&key, |status| reason(status, &behind, 0).contains(&key))
             .await;
         produce(source, &current, 0, &records(1, 5)).await;
         arrives(source, destination, &[&current]).await;

@@ -3,7 +3,6 @@
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
-use std::time::Duration;
 
 use bytes::BytesMut;
 use kafka_protocol::messages::describe_configs_response::DescribeConfigsResourceResult;
@@ -25,8 +24,6 @@ use crate::support::proxy::{Action, Rule};
 use crate::support::raw::{on_answer, position};
 use crate::support::status::{wait_failed, wait_rounds};
 use crate::support::steps::{arrives, end, produce, start, wait_in};
-
-const SOON: Duration = Duration::from_secs(60);
 
 /// Api keys.
 const METADATA: i16 = 3;
@@ -71,7 +68,7 @@ async fn set_in_vain(
     let before = put_right();
     let of = ConfigOf::Topic(topic.to_owned());
     destination.ask_config(&of, entries).await;
-    poll_until("it is put right", SOON, async || {
+    poll_until("it is put right", async || {
         let now = put_right();
         (now > before)
             .then_some(())
@@ -87,7 +84,7 @@ async fn configs(cluster: &KafkaCluster, topic: &str) -> BTreeMap<String, String
 
 /// Waits until a topic has these values in force.
 pub(crate) async fn wait_has(cluster: &KafkaCluster, topic: &str, wanted: &[(&str, &str)]) {
-    poll_until(&format!("{topic} has {wanted:?}"), SOON, async || {
+    poll_until(&format!("{topic} has {wanted:?}"), async || {
         let found = configs(cluster, topic).await;
         let mut other = wanted.iter().filter(|(key, value)| found[*key] != *value);
         match other.next() {
@@ -145,7 +142,7 @@ async fn c01_a_key_that_the_destination_does_not_know_blocks_nothing_and_is_said
     }
     let refused = "truemirror_config_keys_refused";
     let wait_refused = async |daemon: &mut Daemon, wanted: f64| {
-        poll_until("refused keys are counted", SOON, async || {
+        poll_until("refused keys are counted", async || {
             let found = daemon.metric_sum(refused, &[("mirror", "test")]).await;
             (found == wanted)
                 .then_some(())
@@ -165,7 +162,7 @@ async fn c01_a_key_that_the_destination_does_not_know_blocks_nothing_and_is_said
     let rounds = async |daemon: &mut Daemon, more: f64| {
         let rounds = "truemirror_sync_failures_total";
         let before = daemon.metric_sum(rounds, &[("task", "configs")]).await;
-        poll_until("more rounds", SOON, async || {
+        poll_until("more rounds", async || {
             let now = daemon.metric_sum(rounds, &[("task", "configs")]).await;
             (now >= before + more)
                 .then_some(())
@@ -241,7 +238,7 @@ async fn a_config_that_is_refused_at_the_end_takes_no_other_back_from_the_topics
         .proxy()
         .add(Rule::on(INCREMENTAL_ALTER_CONFIGS, refused));
     operator(&mut daemon, "stop", &topic).await;
-    poll_until("it is said what is refused", SOON, async || {
+    poll_until("it is said what is refused", async || {
         let said = daemon.log_lines_with(&["WARN", "refuses retention.ms=98765432", &topic]);
         (!said.is_empty()).then_some(()).ok_or_else(String::new)
     })
@@ -445,7 +442,7 @@ async fn what_is_said_of_a_topic_made_anew_under_the_name_is_not_taken_for_the_m
     });
     let proxy = source.proxy();
     proxy.add(Rule::on(METADATA, Action::ReplaceAnswer(lag)));
-    poll_until("a listing", SOON, async || {
+    poll_until("a listing", async || {
         first.get().map(|_| ()).ok_or_else(|| "none".to_owned())
     })
     .await;
@@ -459,7 +456,7 @@ async fn what_is_said_of_a_topic_made_anew_under_the_name_is_not_taken_for_the_m
     assert_eq!(offset(destination, &group, &topic, 0).await, Some(15));
 
     proxy.clear();
-    wait_failed(&mut daemon, &topic, 0, &["topic id changed"], SOON).await;
+    wait_failed(&mut daemon, &topic, 0, &["topic id changed"]).await;
     operator(&mut daemon, "stop", &topic).await;
     wait_in(&mut daemon, &topic, 0, "STOPPED").await;
     wait_has(destination, &topic, &own).await;

@@ -1,8 +1,6 @@
 //! The whole path on real Kafka: records produced before and during mirroring are found equal at equal offsets. Must not
 //! break brokers: they are shared.
 
-use std::time::Duration;
-
 use crate::support::checker::{CheckOptions, assert_equal};
 use crate::support::daemon::{Daemon, config};
 use crate::support::ends::wait_for_same_end;
@@ -11,8 +9,6 @@ use crate::support::poll_until;
 use crate::support::producer::{CODECS, Producer, ProducerOptions, odd_records, records};
 use crate::support::segments::assert_copied_batches;
 use crate::support::status::scaled;
-
-const SOON: Duration = Duration::from_secs(60);
 
 #[tokio::test(flavor = "multi_thread")]
 async fn all_codecs_and_odd_records_before_and_during_mirroring() {
@@ -50,7 +46,7 @@ async fn all_codecs_and_odd_records_before_and_during_mirroring() {
     ));
     produce(100).await;
     let (from, to) = (source.bootstrap(), destination.bootstrap());
-    wait_for_same_end(&from, &to, &names, 2 * SOON).await;
+    wait_for_same_end(&from, &to, &names).await;
     let report = assert_equal(
         &source.bootstrap(),
         &destination.bootstrap(),
@@ -64,7 +60,7 @@ async fn all_codecs_and_odd_records_before_and_during_mirroring() {
             assert_copied_batches(source, destination, topic, partition).await;
         }
     }
-    let status = daemon.terminate(Duration::from_secs(10)).await;
+    let status = daemon.terminate().await;
     assert_eq!(status.code(), Some(0), "{:#?}", daemon.log());
 }
 
@@ -100,13 +96,7 @@ async fn a_million_records_before_and_during_mirroring() {
         "",
     ));
     produce(2_000).await;
-    wait_for_same_end(
-        &source.bootstrap(),
-        &destination.bootstrap(),
-        &names,
-        Duration::from_secs(120),
-    )
-    .await;
+    wait_for_same_end(&source.bootstrap(), &destination.bootstrap(), &names).await;
     let report = assert_equal(
         &source.bootstrap(),
         &destination.bootstrap(),
@@ -122,7 +112,7 @@ async fn a_million_records_before_and_during_mirroring() {
     }
     let failed = daemon.log_lines_with(&["ERROR"]);
     assert!(failed.is_empty(), "{failed:#?}");
-    assert_eq!(daemon.terminate(SOON).await.code(), Some(0));
+    assert_eq!(daemon.terminate().await.code(), Some(0));
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -132,7 +122,7 @@ async fn a_dead_source_is_no_config_fault_but_the_same_cluster_on_both_sides_is(
     let topic = unique("nobody");
     let mut daemon = Daemon::start(&config(&nobody, &destination.bootstrap(), &[&topic], ""));
     daemon
-        .wait_until("the source is said to be lost", SOON, |status| {
+        .wait_until("the source is said to be lost", |status| {
             status["mirrors"][0]["source"]["reachable"] == false
                 && status["mirrors"][0]["source"]["last_error"].is_string()
         })
@@ -141,14 +131,13 @@ async fn a_dead_source_is_no_config_fault_but_the_same_cluster_on_both_sides_is(
     assert_eq!(said.len(), 1, "said once: {said:#?}");
     poll_until(
         "a dead source does not make it unready",
-        SOON,
         async || match daemon.get("/readyz").await? {
             (200, _) => Ok(()),
             (code, words) => Err(format!("{code}: {words}")),
         },
     )
     .await;
-    assert_eq!(daemon.terminate(SOON).await.code(), Some(0));
+    assert_eq!(daemon.terminate().await.code(), Some(0));
     // The same cluster on both sides is one: nothing is created.
     let mut daemon = Daemon::start(&config(
         &source.bootstrap(),
@@ -157,7 +146,7 @@ async fn a_dead_source_is_no_config_fault_but_the_same_cluster_on_both_sides_is(
         "",
     ));
     assert_eq!(
-        daemon.wait_for_exit(SOON).await.code(),
+        daemon.wait_for_exit().await.code(),
         Some(78),
         "{:#?}",
         daemon.log()

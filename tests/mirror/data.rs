@@ -27,8 +27,6 @@ use crate::support::segments::{assert_copied_batches, batches};
 use crate::support::status::{is_in, partition, scaled, wait_failed, wait_mirrored};
 use crate::support::steps::{arrives, produce, restart};
 
-const SOON: Duration = Duration::from_secs(60);
-
 fn start(
     source: &KafkaCluster,
     destination: &KafkaCluster,
@@ -171,7 +169,7 @@ async fn d25_all_batches_of_an_answer_are_read() {
     // Those that find nothing are few: what is given back while the destination is slow is fetched after one of them.
     let extra = "[mirror.fetch]\nmax_wait = \"5s\"";
     let mut daemon = start(source, destination, &[&topic], extra);
-    let fetches = poll_until("all 100 mirrored", SOON, async || {
+    let fetches = poll_until("all 100 mirrored", async || {
         let text = daemon.metrics().await?;
         let sum = |name| -> f64 {
             crate::support::daemon::series(&text, name, &[])
@@ -327,7 +325,7 @@ async fn d39_a_damaged_batch_is_counted_not_appended_and_fetched_until_it_is_who
     produce(source, &bad, 0, &texts("flip me", 3)).await;
     let labels = [("topic", bad.as_str())];
     let corrupt = "truemirror_corrupt_batches_total";
-    poll_until("damage counted more than once", SOON, async || {
+    poll_until("damage counted more than once", async || {
         let counted = daemon.metric_sum(corrupt, &labels).await;
         (counted > 1.0)
             .then_some(())
@@ -341,7 +339,7 @@ async fn d39_a_damaged_batch_is_counted_not_appended_and_fetched_until_it_is_who
     assert_eq!(end(destination, &bad, 0).await, 3);
     source.proxy().clear();
     arrives(source, destination, &[&bad, &good]).await;
-    wait_mirrored(&mut daemon, &bad, 0, SOON).await;
+    wait_mirrored(&mut daemon, &bad, 0).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -425,7 +423,7 @@ async fn d42_killed_between_append_and_acknowledgement_every_offset_is_there_onc
 
 async fn wait_mirroring(daemon: &mut Daemon, topic: &str, partitions: i32) {
     daemon
-        .wait_until("all mirroring", SOON, |status| {
+        .wait_until("all mirroring", |status| {
             (0..partitions).all(|p| is_in(status, topic, p, "MIRRORING"))
         })
         .await;
@@ -448,10 +446,10 @@ async fn d43_a_foreign_record_while_copying_stops_its_partition_and_no_other() {
         &format!("destination changed by another writer at offset {at}") as &str,
         "producer id -1",
     ];
-    wait_failed(&mut daemon, &topic, 0, &words, SOON).await;
+    wait_failed(&mut daemon, &topic, 0, &words).await;
     let neighbour_goes_on = async || {
         let before = end(destination, &topic, 1).await;
-        poll_until("the neighbour goes on", SOON, async || {
+        poll_until("the neighbour goes on", async || {
             let now = end(destination, &topic, 1).await;
             (now > before + 200)
                 .then_some(())
@@ -477,7 +475,7 @@ async fn d43_a_foreign_record_while_copying_stops_its_partition_and_no_other() {
         "nothing is appended once it is FAILED"
     );
     load.stop().await;
-    wait_mirrored(&mut daemon, &topic, 1, SOON).await;
+    wait_mirrored(&mut daemon, &topic, 1).await;
     let status = daemon.status().await.unwrap();
     assert!(is_in(&status, &topic, 0, "FAILED"));
 }
@@ -489,7 +487,7 @@ async fn d43_a_foreign_record_while_idle_is_noticed_at_the_next_append() {
     source.create_topic(&topic, 1, 1, &[]).await;
     produce(source, &topic, 0, &texts("ours", 10)).await;
     let mut daemon = start(source, destination, &[&topic], "");
-    wait_mirrored(&mut daemon, &topic, 0, SOON).await;
+    wait_mirrored(&mut daemon, &topic, 0).await;
     let options = ProducerOptions::default().idempotent();
     let foreign = Producer::new(&destination.bootstrap(), &options).await;
     assert_eq!(foreign.produce(&topic, 0, &texts("foreign", 1)).await, [10]);
@@ -503,7 +501,7 @@ async fn d43_a_foreign_record_while_idle_is_noticed_at_the_next_append() {
         "destination changed by another writer at offset 10",
         &format!("producer id {writer}") as &str,
     ];
-    wait_failed(&mut daemon, &topic, 0, &words, SOON).await;
+    wait_failed(&mut daemon, &topic, 0, &words).await;
     produce(source, &topic, 0, &texts("more", 5)).await;
     tokio::time::sleep(Duration::from_secs(2)).await;
     assert!(
@@ -522,9 +520,9 @@ async fn a_foreign_record_while_truemirror_is_down_fails_its_partition_at_the_re
     }
     let mut daemon = start(source, destination, &[&topic], "");
     for partition in 0..3 {
-        wait_mirrored(&mut daemon, &topic, partition, SOON).await;
+        wait_mirrored(&mut daemon, &topic, partition).await;
     }
-    daemon.terminate(SOON).await;
+    daemon.terminate().await;
     let options = ProducerOptions::default().idempotent();
     let foreign = Producer::new(&destination.bootstrap(), &options).await;
     for partition in 0..2 {
@@ -543,10 +541,10 @@ async fn a_foreign_record_while_truemirror_is_down_fails_its_partition_at_the_re
     daemon.start_again();
     let words = ["offset 10", &format!("producer id {writer}") as &str];
     for partition in 0..2 {
-        wait_failed(&mut daemon, &topic, partition, &words, SOON).await;
+        wait_failed(&mut daemon, &topic, partition, &words).await;
         assert_eq!(end(destination, &topic, partition).await, 11);
     }
-    wait_mirrored(&mut daemon, &topic, 2, SOON).await;
+    wait_mirrored(&mut daemon, &topic, 2).await;
     assert_eq!(end(destination, &topic, 2).await, 15);
 }
 
@@ -577,7 +575,7 @@ async fn d26_a_limit_that_is_lowered_later_is_held_again_and_nobody_has_to_raise
     source.create_topic(&good, 1, 1, &[]).await;
     let mut daemon = start(source, destination, &[&big, &good], "");
     produce(source, &big, 0, &texts("small", 5)).await;
-    wait_mirrored(&mut daemon, &big, 0, SOON).await;
+    wait_mirrored(&mut daemon, &big, 0).await;
     arrives(source, destination, &[&big]).await;
     lower_limit(destination, &big).await;
     let mut rest = texts("after", 5);
@@ -585,9 +583,9 @@ async fn d26_a_limit_that_is_lowered_later_is_held_again_and_nobody_has_to_raise
     produce(source, &big, 0, &rest).await;
     produce(source, &good, 0, &texts("good", 5)).await;
     arrives(source, destination, &[&big, &good]).await;
-    wait_mirrored(&mut daemon, &big, 0, SOON).await;
+    wait_mirrored(&mut daemon, &big, 0).await;
     // The records may have been faster than what was set.
-    poll_until("it is held again", SOON, async || {
+    poll_until("it is held again", async || {
         let said = daemon.log_lines_with(&["topic configs held", "max.message.bytes=3000000"]);
         let of_big = ConfigOf::Topic(big.clone());
         let found = destination.describe_config(&of_big).await;
@@ -644,7 +642,7 @@ async fn a_record_without_key_fails_its_partition_while_the_destination_compacts
     };
     produce(source, &keyless, 0, &[no_key]).await;
     let words = ["offset 3", "INVALID_RECORD", "87", "cleanup.policy"];
-    wait_failed(&mut daemon, &keyless, 0, &words, SOON).await;
+    wait_failed(&mut daemon, &keyless, 0, &words).await;
     produce(source, &good, 0, &texts("good", 5)).await;
     arrives(source, destination, &[&good]).await;
     assert_eq!(end(destination, &keyless, 0).await, 3);
@@ -652,7 +650,7 @@ async fn a_record_without_key_fails_its_partition_while_the_destination_compacts
         .alter_config(&of_keyless, &[("cleanup.policy", Some("delete"))])
         .await;
     arrives(source, destination, &[&keyless, &good]).await;
-    wait_mirrored(&mut daemon, &keyless, 0, SOON).await;
+    wait_mirrored(&mut daemon, &keyless, 0).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -676,9 +674,9 @@ async fn d27_records_without_keys_from_before_compaction_stop_their_partition_an
     let attempts = "max_attempts = 3";
     let mut daemon = start(source, destination, &[&topic, &good], attempts);
     let words = ["offset 0", "INVALID_RECORD", "87", "records need keys"];
-    wait_failed(&mut daemon, &topic, 0, &words, SOON).await;
+    wait_failed(&mut daemon, &topic, 0, &words).await;
     daemon
-        .wait_until("no more attempts are made", SOON, |status| {
+        .wait_until("no more attempts are made", |status| {
             partition(status, &topic, 0).is_some_and(|one| one["permanent"] == true)
         })
         .await;
@@ -692,12 +690,12 @@ async fn d27_records_without_keys_from_before_compaction_stop_their_partition_an
     produce(source, &topic, 1, &texts("more", 5)).await;
     produce(source, &good, 0, &texts("good", 5)).await;
     arrives(source, destination, &[&good]).await;
-    poll_until("the neighbour has all records", SOON, async || {
+    poll_until("the neighbour has all records", async || {
         let found = end(destination, &topic, 1).await;
         (found == 8).then_some(()).ok_or_else(|| found.to_string())
     })
     .await;
-    wait_mirrored(&mut daemon, &topic, 1, SOON).await;
+    wait_mirrored(&mut daemon, &topic, 1).await;
     assert_eq!(end(destination, &topic, 0).await, 0, "nothing slips in");
     assert_eq!(daemon.metric_sum(refusals, &code).await, made);
     // What the reason says helps.
@@ -708,7 +706,7 @@ async fn d27_records_without_keys_from_before_compaction_stop_their_partition_an
     done(&mut daemon, &recover).await;
     arrives(source, destination, &[&topic, &good]).await;
     assert_eq!(end(destination, &topic, 0).await, 6);
-    wait_mirrored(&mut daemon, &topic, 0, SOON).await;
+    wait_mirrored(&mut daemon, &topic, 0).await;
     // Also for a process that has not seen how it was held.
     restart(&mut daemon).await;
     produce(source, &topic, 0, &texts("more", 5)).await;
@@ -741,7 +739,7 @@ async fn d28_times_in_the_future_arrive_as_they_are() {
     assert!(refused[0].is_err(), "{refused:?}");
     produce(source, &topic, 0, &three).await;
     let mut daemon = start(source, destination, &[&topic], "");
-    wait_mirrored(&mut daemon, &topic, 0, SOON).await;
+    wait_mirrored(&mut daemon, &topic, 0).await;
     // And one that is mirrored as it comes, later still.
     times.push(now + 2 * TEN_DAYS);
     produce(source, &topic, 0, &[at(now + 2 * TEN_DAYS)]).await;
@@ -802,10 +800,10 @@ async fn a_destination_with_the_same_records_in_other_batches_is_adopted_and_con
     arrives(source, destination, &[&topic]).await;
     assert_eq!(end(destination, &topic, 0).await, 550);
     // Once more: what was adopted stays adopted.
-    daemon.terminate(SOON).await;
+    daemon.terminate().await;
     produce(source, &topic, 0, &texts("later", 5)).await;
     daemon.start_again();
-    wait_mirrored(&mut daemon, &topic, 0, SOON).await;
+    wait_mirrored(&mut daemon, &topic, 0).await;
     arrives(source, destination, &[&topic]).await;
 }
 
@@ -840,8 +838,8 @@ async fn s20_a_destination_with_other_records_is_refused_and_left_untouched() {
         before.push((records, configs));
     }
     let mut daemon = start(source, destination, &[&ahead, &differs, &good], "");
-    wait_failed(&mut daemon, &ahead, 0, &["offset 10", "30"], SOON).await;
-    wait_failed(&mut daemon, &differs, 0, &["differ at offset 0"], SOON).await;
+    wait_failed(&mut daemon, &ahead, 0, &["offset 10", "30"]).await;
+    wait_failed(&mut daemon, &differs, 0, &["differ at offset 0"]).await;
     produce(source, &good, 0, &texts("good", 5)).await;
     arrives(source, destination, &[&good]).await;
     for (topic, (records, configs)) in [&ahead, &differs].into_iter().zip(before) {
@@ -875,7 +873,7 @@ async fn a_destination_with_an_open_transaction_is_refused() {
     open.produce(&topic, 0, &all[..10]).await;
     let mut daemon = start(source, destination, &[&topic], "");
     let words = ["open transaction", "offset 0"];
-    wait_failed(&mut daemon, &topic, 0, &words, SOON).await;
+    wait_failed(&mut daemon, &topic, 0, &words).await;
     assert_eq!(end(destination, &topic, 0).await, 10);
     open.abort().await;
 }

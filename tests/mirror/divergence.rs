@@ -29,8 +29,6 @@ use crate::support::raw::{FETCH, on_fetch_answer, produce_raw};
 use crate::support::status::{is_in, reason, wait_failed, wait_mirrored};
 use crate::support::steps::{arrives, end_of, produce, start, trim, wait_in};
 
-const SOON: Duration = Duration::from_secs(60);
-
 /// A source behind a proxy, and a destination that forgets producers and looks for old segments as often as it can.
 async fn pair() -> Turn {
     static KIND: Kind<2> = Kind::new(1);
@@ -94,19 +92,19 @@ async fn a_source_that_shows_again_what_was_removed_on_both_sides_is_waited_for(
     source.create_topic(&topic, 1, 1, &[]).await;
     produce(source, &topic, 0, &records(1, 20)).await;
     let mut daemon = start(source, destination, &[&topic]);
-    wait_mirrored(&mut daemon, &topic, 0, SOON).await;
+    wait_mirrored(&mut daemon, &topic, 0).await;
     daemon.kill();
     // As a leader of the source would have it that has not heard yet of the removal.
     trim(destination, &topic, 10).await;
     daemon.start_again();
     daemon
-        .wait_until("it says what it waits for", SOON, |status| {
+        .wait_until("it says what it waits for", |status| {
             reason(status, &topic, 0).contains("the new leader at the source does not know yet")
         })
         .await;
     trim(source, &topic, 10).await;
     produce(source, &topic, 0, &records(2, 5)).await;
-    wait_mirrored(&mut daemon, &topic, 0, SOON).await;
+    wait_mirrored(&mut daemon, &topic, 0).await;
     arrives(source, destination, &[&topic]).await;
     assert_eq!(daemon.log_lines_with(&["FAILED"]), Vec::<String>::new());
 }
@@ -120,7 +118,7 @@ async fn d17_a_log_start_beyond_the_records_of_its_answer_trims_nothing() {
     turn.source.create_topic(&topic, 1, 1, &[]).await;
     produce(turn.source, &topic, 0, &records(1, 10)).await;
     let mut daemon = start(turn.source, turn.destination, &[&topic]);
-    wait_mirrored(&mut daemon, &topic, 0, SOON).await;
+    wait_mirrored(&mut daemon, &topic, 0).await;
     let wrong = on_fetch_answer(|answer| {
         for partition in answer
             .responses
@@ -145,7 +143,7 @@ async fn d21_the_last_epoch_is_told_while_idle() {
     turn.source.create_topic(&topic, 1, 1, &[]).await;
     produce(turn.source, &topic, 0, &records(1, 10)).await;
     let mut daemon = start(turn.source, turn.destination, &[&topic]);
-    wait_mirrored(&mut daemon, &topic, 0, SOON).await;
+    wait_mirrored(&mut daemon, &topic, 0).await;
     let seen: Arc<Mutex<Vec<(i64, i32)>>> = Arc::default();
     let told = Arc::clone(&seen);
     let watch = move |frame: &[u8]| {
@@ -164,7 +162,7 @@ async fn d21_the_last_epoch_is_told_while_idle() {
         .add(Rule::on(FETCH, Action::AnswerItself(Arc::new(watch))));
     // A session tells what has changed only: all of it is told by the first request of a new one.
     turn.source.proxy().cut_connections(None);
-    poll_until("a request that names the partition", SOON, async || {
+    poll_until("a request that names the partition", async || {
         let found = seen
             .lock()
             .unwrap()
@@ -197,7 +195,7 @@ async fn d38_a_message_set_of_an_old_format_stops_its_partition() {
     }
     let mut daemon = start(turn.source, turn.destination, &[&topic, &good]);
     for topic in [&topic, &good] {
-        wait_mirrored(&mut daemon, topic, 0, SOON).await;
+        wait_mirrored(&mut daemon, topic, 0).await;
     }
     // One message of format 1 (offset, size, CRC, magic, attributes, timestamp, key, value), then what was there. Who reads from
     // an earlier offset on is told the truth.
@@ -231,14 +229,7 @@ async fn d38_a_message_set_of_an_old_format_stops_its_partition() {
         .await;
     produce(turn.source, &topic, 0, &[TestRecord::new("k", "old times")]).await;
     produce(turn.source, &good, 0, &records(2, 5)).await;
-    wait_failed(
-        &mut daemon,
-        &topic,
-        0,
-        &["offset 5", "record format 1"],
-        SOON,
-    )
-    .await;
+    wait_failed(&mut daemon, &topic, 0, &["offset 5", "record format 1"]).await;
     assert_eq!(end_of(turn.destination, &topic).await, 5);
     arrives(turn.source, turn.destination, &[&good]).await;
 }
@@ -275,17 +266,10 @@ async fn d37_a_bomb_is_copied_as_it_is_and_not_inflated_where_it_would_have_to_b
         produce(source, topic, 0, &records(1, 5)).await;
     }
     let (from, to) = (source.direct_bootstrap(), destination.direct_bootstrap());
-    wait_for_same_end(&from, &to, &[&topic], SOON).await;
-    wait_mirrored(&mut daemon, &topic, 0, SOON).await;
+    wait_for_same_end(&from, &to, &[&topic]).await;
+    wait_mirrored(&mut daemon, &topic, 0).await;
     assert_eq!(end_of(destination, &topic).await, 6);
-    wait_failed(
-        &mut daemon,
-        &stamped,
-        0,
-        &["offset 0", "limits.memory"],
-        SOON,
-    )
-    .await;
+    wait_failed(&mut daemon, &stamped, 0, &["offset 0", "limits.memory"]).await;
     assert_eq!(end_of(destination, &stamped).await, 0);
     let resident = resident_bytes(daemon.pid().unwrap()).unwrap();
     assert!(resident < 200 << 20, "{resident} bytes");
@@ -305,10 +289,10 @@ async fn d12_a_destination_that_forgets_producers_gets_every_record_once() {
     .await;
     producer.produce(&topic, 0, &records(1, 5)).await;
     let mut daemon = start(turn.source, turn.destination, &[&topic]);
-    wait_mirrored(&mut daemon, &topic, 0, SOON).await;
+    wait_mirrored(&mut daemon, &topic, 0).await;
     // Until the broker has forgotten us.
     let leader = turn.destination.internal_address(1);
-    poll_until("the producer is forgotten", SOON, async || {
+    poll_until("the producer is forgotten", async || {
         let known = known_producers(leader, &topic).await?;
         if known == 0 {
             Ok(())
@@ -349,7 +333,7 @@ async fn d29_old_records_outlive_the_destinations_retention_and_a_late_start_is_
     trim(turn.source, &late, 4).await;
     let mut daemon = start(turn.source, turn.destination, &[&old, &late]);
     for topic in [&old, &late] {
-        wait_mirrored(&mut daemon, topic, 0, SOON).await;
+        wait_mirrored(&mut daemon, topic, 0).await;
     }
     // The broker has looked for what it may delete: it says so in its log when it deletes, and nothing else tells.
     let scans = Duration::from_secs(4);
@@ -368,7 +352,7 @@ async fn a_hole_at_the_end_of_the_log_is_filled_once_a_batch_stands_behind_it() 
     turn.source.create_topic(&topic, 1, 1, &[]).await;
     produce(turn.source, &topic, 0, &records(1, 10)).await;
     let mut daemon = start(turn.source, turn.destination, &[&topic]);
-    wait_mirrored(&mut daemon, &topic, 0, SOON).await;
+    wait_mirrored(&mut daemon, &topic, 0).await;
     // The source's log has no batch at offsets 10 to 14, as after a compaction.
     let cleaned = on_fetch_answer(|answer| {
         for partition in answer
@@ -392,7 +376,7 @@ async fn a_hole_at_the_end_of_the_log_is_filled_once_a_batch_stands_behind_it() 
         .add_and_meet(Rule::on(FETCH, Action::ReplaceAnswer(cleaned)))
         .await;
     let ends_at = async |offset: i64| {
-        poll_until("the end of the copy", SOON, async || {
+        poll_until("the end of the copy", async || {
             let end = end_of(turn.destination, &topic).await;
             if end == offset {
                 Ok(())
@@ -405,7 +389,7 @@ async fn a_hole_at_the_end_of_the_log_is_filled_once_a_batch_stands_behind_it() 
     produce(turn.source, &topic, 0, &records(2, 5)).await;
     // An empty answer does not prove that an offset has no record.
     daemon
-        .wait_until("the missing batch is reported", SOON, |status| {
+        .wait_until("the missing batch is reported", |status| {
             reason(status, &topic, 0).contains("gives no batch from offset 10 on")
         })
         .await;
@@ -429,7 +413,7 @@ mod long {
         source.create_topic(&topic, 1, 1, &[]).await;
         produce(source, &topic, 0, &records(1, 90)).await;
         let mut daemon = start(source, destination, &[&topic]);
-        wait_mirrored(&mut daemon, &topic, 0, SOON).await;
+        wait_mirrored(&mut daemon, &topic, 0).await;
         source.stop(1).await;
         // The log of the topic alone: the cluster's own metadata goes on.
         let log = source.broker_log_dir(1).join(format!("{topic}-0"));
@@ -446,12 +430,12 @@ mod long {
         source.wait_ready().await;
         let before = content(destination, &topic).await;
         produce(source, &topic, 0, &records(3, 15)).await;
-        wait_failed(&mut daemon, &topic, 0, &["offset 90"], SOON).await;
+        wait_failed(&mut daemon, &topic, 0, &["offset 90"]).await;
         assert_eq!(content(destination, &topic).await, before);
         // And by one that has just begun.
         daemon.kill();
         daemon.start_again();
-        wait_failed(&mut daemon, &topic, 0, &["offset 90"], SOON).await;
+        wait_failed(&mut daemon, &topic, 0, &["offset 90"]).await;
         assert_eq!(content(destination, &topic).await, before);
     }
 
@@ -471,7 +455,7 @@ mod long {
         }
         let mut daemon = start(source, destination, &[&moved, &topic]);
         for topic in [&moved, &topic] {
-            wait_mirrored(&mut daemon, topic, 0, SOON).await;
+            wait_mirrored(&mut daemon, topic, 0).await;
         }
         // D22: four times, and then there is something to copy.
         for _ in 0..4 {
@@ -494,7 +478,7 @@ mod long {
         source.kill(leader);
         source.start_again(follower);
         source.wait_ready().await;
-        poll_until("the follower leads", SOON, async || {
+        poll_until("the follower leads", async || {
             let found = source.partitions(&topic).await?;
             match found[&0].leader {
                 Some(found) if found == follower => Ok(()),
@@ -503,7 +487,7 @@ mod long {
         })
         .await;
         produce(source, &topic, 0, &records(4, 5)).await;
-        wait_failed(&mut daemon, &topic, 0, &["offset 10"], SOON).await;
+        wait_failed(&mut daemon, &topic, 0, &["offset 10"]).await;
         assert_eq!(content(destination, &topic).await, before);
         wait_in(&mut daemon, &moved, 0, "MIRRORING").await;
     }

@@ -1,8 +1,6 @@
 //! `truemirror drill`: proves a failover beside a running mirror, and leaves nothing behind, also after an interrupted drill. Must not look
 //! into the daemon.
 
-use std::time::Duration;
-
 use kafka_protocol::messages::create_topics_response::CreatableTopicResult;
 use kafka_protocol::messages::{CreateTopicsRequest, CreateTopicsResponse};
 use serde_json::Value;
@@ -16,8 +14,6 @@ use crate::support::operate::offline;
 use crate::support::producer::records;
 use crate::support::steps::{arrives, produce};
 use crate::support::{HANG, poll_until};
-
-const SOON: Duration = Duration::from_secs(60);
 
 /// The topics of the drill that a cluster has.
 async fn left(cluster: &KafkaCluster, canary: &str) -> Vec<String> {
@@ -51,7 +47,7 @@ async fn a_drill_measures_a_failover_and_cleans_up_also_after_an_interrupted_one
         .stdout(std::process::Stdio::piped())
         .spawn()
         .unwrap();
-    poll_until("the canary topic is mirrored", SOON, async || {
+    poll_until("the canary topic is mirrored", async || {
         if let Some(status) = interrupted.try_wait().unwrap() {
             let printed = std::io::read_to_string(interrupted.stdout.take().unwrap()).unwrap();
             panic!("the drill ended before it was interrupted, {status}:\n{printed}");

@@ -10,17 +10,14 @@ use kafka_protocol::records::RecordBatchDecoder;
 use rdkafka::Message;
 use rdkafka::consumer::{CommitMode, Consumer};
 
-use crate::support::client;
 use crate::support::daemon::{Daemon, config};
 use crate::support::groups::{commit, member, offset, wait_offset};
 use crate::support::kafka::{KafkaCluster, unique};
 use crate::support::operate::done;
 use crate::support::pairs::proxied_pair;
-use crate::support::poll_until;
 use crate::support::producer::{Load, every_partition, records};
 use crate::support::steps::{arrives, end_of, produce, wait_in};
-
-const SOON: Duration = Duration::from_secs(60);
+use crate::support::{HANG, client, poll_until};
 
 /// How many records each reads at the source before it commits and stops.
 const READ: usize = 30;
@@ -63,14 +60,14 @@ async fn librdkafka(cluster: &KafkaCluster, group: &str, topic: &str, end: i64) 
     let member = member(cluster, group, topic, "classic").await;
     // What the first polls have taken while it waited for its partitions is read again.
     let place = offset(cluster, group, topic, 0).await.unwrap_or(0);
-    poll_until("the member reads from there", SOON, async || {
+    poll_until("the member reads from there", async || {
         let from = rdkafka::Offset::Offset(place);
         let sought = member.seek(topic, 0, from, Duration::from_secs(5));
         sought.map_err(|error| error.to_string())
     })
     .await;
     let mut seen = Vec::new();
-    poll_until("the member has read them", SOON, async || {
+    poll_until("the member has read them", async || {
         while let Some(record) = member.poll(Duration::from_millis(100)) {
             let record = record.map_err(|error| error.to_string())?;
             let value = String::from_utf8_lossy(record.payload().unwrap_or_default());
@@ -105,7 +102,7 @@ async fn by_hand(cluster: &KafkaCluster, group: &str, topic: &str, end: i64) -> 
             .with_isolation_level(1)
             .with_topics(vec![asked]);
         let broker = cluster.internal_address(cluster.leader_of(topic, 0).await);
-        let answer = client::call(broker, 11, &request, SOON).await.unwrap();
+        let answer = client::call(broker, 11, &request, HANG).await.unwrap();
         let found = &answer.responses[0].partitions[0];
         assert_eq!(found.error_code, 0, "{found:?}");
         let mut bytes = found.records.clone().unwrap_or_default();
@@ -160,7 +157,7 @@ async fn consumers_of_three_clients_go_on_at_the_destination_where_they_had_comm
 
     // The source dies while it is written to.
     let load = Load::start(&source.direct_bootstrap(), 200, &every_partition(&topic, 1));
-    poll_until("the copy grows", SOON, async || {
+    poll_until("the copy grows", async || {
         let end = end_of(destination, &topic).await;
         (end > 200).then_some(()).ok_or_else(|| end.to_string())
     })

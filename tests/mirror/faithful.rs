@@ -23,8 +23,6 @@ use crate::support::segments::batches;
 use crate::support::status::{is_in, partition, reason, wait_failed, wait_mirrored};
 use crate::support::steps::{arrives, end_of, produce, reconfigure, restart, start, trim, wait_in};
 
-const SOON: Duration = Duration::from_secs(60);
-
 /// Compaction as soon as there is anything to clean.
 const CLEANED_AT_ONCE: [(&str, &str); 4] = [
     ("cleanup.policy", "compact"),
@@ -72,7 +70,7 @@ async fn transaction(
 
 /// Waits until the log ends with a marker at this offset: it follows the answer to the commit.
 async fn ends_with_marker(cluster: &KafkaCluster, topic: &str, offset: i64) {
-    poll_until("the marker", SOON, async || {
+    poll_until("the marker", async || {
         let end = end_of(cluster, topic).await;
         (end == offset + 1)
             .then_some(())
@@ -84,7 +82,7 @@ async fn ends_with_marker(cluster: &KafkaCluster, topic: &str, offset: i64) {
 /// Waits for equal ends, and compares every record by the rule for compacted topics.
 async fn arrives_compacted(source: &KafkaCluster, destination: &KafkaCluster, topic: &str) {
     let (from, to) = (source.direct_bootstrap(), destination.direct_bootstrap());
-    wait_for_same_end(&from, &to, &[topic], SOON).await;
+    wait_for_same_end(&from, &to, &[topic]).await;
     let options = CheckOptions {
         compacted: true,
         ..CheckOptions::default()
@@ -106,7 +104,7 @@ async fn as_one_batch(cluster: &KafkaCluster, topic: &str, records: &[TestRecord
 /// Writes to a topic of [`CLEANED_AT_ONCE`] until its batches are as wanted: segments roll by time, but only on an append.
 async fn cleaned(cluster: &KafkaCluster, topic: &str, wanted: impl Fn(&[(i64, i64, i32)]) -> bool) {
     let producer = Producer::new(&cluster.direct_bootstrap(), &ProducerOptions::default()).await;
-    poll_until("the cleaner", SOON, async || {
+    poll_until("the cleaner", async || {
         producer.produce(topic, 0, &keyed("r")).await;
         let found = batches(cluster, topic, 0).await;
         let found: Vec<_> = found
@@ -158,7 +156,7 @@ async fn d05_d07_a_log_that_ends_with_a_marker_is_caught_up() {
     let mut daemon = start(source, destination, &names);
     for _ in 0..2 {
         for topic in &names {
-            wait_mirrored(&mut daemon, topic, 0, SOON).await;
+            wait_mirrored(&mut daemon, topic, 0).await;
         }
         arrives(source, destination, &names).await;
         restart(&mut daemon).await;
@@ -226,7 +224,7 @@ async fn d44_small_transactions_are_no_gaps() {
         0.0
     );
     // 50 markers and 10 aborted records. The last answer may be on its way.
-    poll_until("all is counted", SOON, async || {
+    poll_until("all is counted", async || {
         let filled = "truemirror_offsets_filled_total";
         let mirrored = "truemirror_records_mirrored_total";
         let found = [
@@ -252,7 +250,7 @@ async fn d01_a_batch_that_lost_its_last_record_is_appended_once() {
     produce(source, &topic, 0, &keyed("d")).await;
     cleaned(source, &topic, |found| found[0] == (0, 3, 3)).await;
     let mut daemon = start(source, destination, &[&topic]);
-    wait_mirrored(&mut daemon, &topic, 0, SOON).await;
+    wait_mirrored(&mut daemon, &topic, 0).await;
     arrives_compacted(source, destination, &topic).await;
     let copied = batches(destination, &topic, 0).await;
     assert_eq!(
@@ -289,7 +287,7 @@ async fn d02_an_empty_batch_is_stepped_over() {
     two.produce(&topic, 0, &keyed("z")).await;
     cleaned(source, &topic, |found| found[0].2 == 0).await;
     let mut daemon = start(source, destination, &[&topic]);
-    wait_mirrored(&mut daemon, &topic, 0, SOON).await;
+    wait_mirrored(&mut daemon, &topic, 0).await;
     arrives_compacted(source, destination, &topic).await;
 }
 
@@ -309,12 +307,12 @@ async fn d03_a_hole_of_twenty_thousand_offsets_is_crossed() {
     .await;
     produce(source, &topic, 0, &keyed("c")).await;
     let mut daemon = start(source, destination, &[&topic]);
-    wait_mirrored(&mut daemon, &topic, 0, SOON).await;
+    wait_mirrored(&mut daemon, &topic, 0).await;
     arrives_compacted(source, destination, &topic).await;
     // The destination cleans at its own times, and is compared anew.
     restart(&mut daemon).await;
     produce(source, &topic, 0, &keyed("abc")).await;
-    wait_mirrored(&mut daemon, &topic, 0, SOON).await;
+    wait_mirrored(&mut daemon, &topic, 0).await;
     arrives_compacted(source, destination, &topic).await;
 }
 
@@ -334,7 +332,7 @@ async fn a_destination_that_cleans_as_well_is_gone_on_with() {
             found.iter().map(|batch| i64::from(batch.2)).sum::<i64>() < end
         })
         .await;
-        wait_mirrored(&mut daemon, &topic, 0, SOON).await;
+        wait_mirrored(&mut daemon, &topic, 0).await;
         arrives_compacted(source, destination, &topic).await;
         if round % 2 == 0 {
             restart(&mut daemon).await;
@@ -358,7 +356,7 @@ async fn d16_empty_logs_that_end_above_0_and_logs_that_begin_there() {
     let topics = [empty.as_str(), begins.as_str()];
     let mut daemon = start(source, destination, &topics);
     for topic in topics {
-        wait_mirrored(&mut daemon, topic, 0, SOON).await;
+        wait_mirrored(&mut daemon, topic, 0).await;
     }
     arrives(source, destination, &topics).await;
     produce(source, &empty, 0, &records(2, 1)).await;
@@ -382,7 +380,7 @@ async fn a_compacted_log_that_begins_above_0() {
     produce(source, &topic, 0, &keyed("abcdefghij")).await;
     trim(source, &topic, 7).await;
     let mut daemon = start(source, destination, &[&topic]);
-    wait_mirrored(&mut daemon, &topic, 0, SOON).await;
+    wait_mirrored(&mut daemon, &topic, 0).await;
     arrives_compacted(source, destination, &topic).await;
 }
 
@@ -393,9 +391,9 @@ async fn d13_the_log_start_is_followed_without_traffic_and_over_a_restart() {
     source.create_topic(&topic, 1, 1, &[]).await;
     produce(source, &topic, 0, &records(1, 100)).await;
     let mut daemon = start(source, destination, &[&topic]);
-    wait_mirrored(&mut daemon, &topic, 0, SOON).await;
+    wait_mirrored(&mut daemon, &topic, 0).await;
     let starts_at = async |offset: i64| {
-        poll_until("the destination's log start", SOON, async || {
+        poll_until("the destination's log start", async || {
             let found = ends(&destination.bootstrap(), &topic, "read_committed").await[&0].0;
             if found == offset {
                 Ok(())
@@ -426,7 +424,7 @@ async fn d15_records_that_were_removed_before_they_were_copied_are_said_and_fill
     source.create_topic(&topic, 1, 1, &[]).await;
     produce(source, &topic, 0, &records(1, 50)).await;
     let mut daemon = start(source, destination, &[&topic]);
-    wait_mirrored(&mut daemon, &topic, 0, SOON).await;
+    wait_mirrored(&mut daemon, &topic, 0).await;
     crate::support::steps::end(&mut daemon).await;
     produce(source, &topic, 0, &records(2, 150)).await;
     trim(source, &topic, 100).await;
@@ -458,7 +456,7 @@ async fn a_gap_stops_the_partition_where_the_policy_says_so() {
     }
     let mut daemon = start(source, destination, &[&topic, &good]);
     for topic in [&topic, &good] {
-        wait_mirrored(&mut daemon, topic, 0, SOON).await;
+        wait_mirrored(&mut daemon, topic, 0).await;
     }
     crate::support::steps::end(&mut daemon).await;
     reconfigure(
@@ -469,14 +467,7 @@ async fn a_gap_stops_the_partition_where_the_policy_says_so() {
     produce(source, &topic, 0, &records(2, 150)).await;
     trim(source, &topic, 100).await;
     daemon.start_again();
-    wait_failed(
-        &mut daemon,
-        &topic,
-        0,
-        &["offsets 50 to 99", "on_gap"],
-        SOON,
-    )
-    .await;
+    wait_failed(&mut daemon, &topic, 0, &["offsets 50 to 99", "on_gap"]).await;
     produce(source, &good, 0, &records(3, 5)).await;
     arrives(source, destination, &[&good]).await;
     assert_eq!(end_of(destination, &topic).await, 50);
@@ -498,7 +489,6 @@ async fn a_prefix_above_its_limit_is_not_begun_with() {
         &topic,
         0,
         &["starts at offset 40", "prefix_limit"],
-        SOON,
     )
     .await;
     assert_eq!(end_of(destination, &topic).await, 0);
@@ -507,7 +497,7 @@ async fn a_prefix_above_its_limit_is_not_begun_with() {
     done(&mut daemon, &stop).await;
     wait_in(&mut daemon, &topic, 0, "STOPPED").await;
     let of_topic = ConfigOf::Topic(topic);
-    poll_until("it has the source's retention", SOON, async || {
+    poll_until("it has the source's retention", async || {
         let found = destination.describe_config(&of_topic).await;
         (found["retention.ms"] == "86400000")
             .then_some(())
@@ -570,7 +560,7 @@ async fn an_open_transaction_is_named_with_what_ends_it() {
         source.bootstrap()
     );
     let status = daemon
-        .wait_until("the transaction is named", SOON, |status| {
+        .wait_until("the transaction is named", |status| {
             // When it began is read after who has it, and read again if that could not be.
             let begun = |one: &serde_json::Value| one["open_transaction"]["started_at_ms"].is_i64();
             reason(status, &topic, 0).contains(&command)
@@ -593,7 +583,7 @@ async fn an_open_transaction_is_named_with_what_ends_it() {
     let shown = done(&mut daemon, &["describe", "--mirror", "test"]).await;
     assert!(shown.contains("waits for a transaction"), "{shown}");
     let seconds = "truemirror_open_transaction_seconds";
-    poll_until("the metric", SOON, async || {
+    poll_until("the metric", async || {
         let found = series(&daemon.metrics().await?, seconds, &[("topic", &topic)]);
         (found.len() == 1 && found[0] >= 0.0)
             .then_some(())
@@ -619,7 +609,7 @@ async fn an_open_transaction_is_named_with_what_ends_it() {
         .await;
     arrives(source, destination, &[&topic]).await;
     daemon
-        .wait_until("it is gone", SOON, |status| {
+        .wait_until("it is gone", |status| {
             partition(status, &topic, 0).is_some_and(|one| one["open_transaction"].is_null())
         })
         .await;
@@ -646,7 +636,7 @@ async fn d08_a_stop_leaves_nothing_undecided_and_keeps_what_others_wrote() {
     wait_in(&mut daemon, &topic, 0, "MIRRORING").await;
     // A stop waits for a second only for where the source's log ends: not for a connection that has to be made first.
     daemon
-        .wait_until("the source was asked who holds it up", SOON, |status| {
+        .wait_until("the source was asked who holds it up", |status| {
             reason(status, &topic, 0).contains("waits for a transaction")
         })
         .await;
@@ -687,7 +677,7 @@ async fn a_gap_is_shown_until_an_operator_takes_note() {
     source.create_topic(&topic, 1, 1, &[]).await;
     produce(source, &topic, 0, &records(1, 50)).await;
     let mut daemon = start(source, destination, &[&topic]);
-    wait_mirrored(&mut daemon, &topic, 0, SOON).await;
+    wait_mirrored(&mut daemon, &topic, 0).await;
     crate::support::steps::end(&mut daemon).await;
     produce(source, &topic, 0, &records(2, 150)).await;
     trim(source, &topic, 100).await;
@@ -695,18 +685,18 @@ async fn a_gap_is_shown_until_an_operator_takes_note() {
     let shown = |status: &serde_json::Value| {
         reason(status, &topic, 0).contains("between offsets 50 and 99")
     };
-    daemon.wait_until("the gap is shown", SOON, shown).await;
+    daemon.wait_until("the gap is shown", shown).await;
     // One that has not been filled would be met again.
     arrives(source, destination, &[&topic]).await;
     restart(&mut daemon).await;
-    daemon.wait_until("the gap is shown", SOON, shown).await;
+    daemon.wait_until("the gap is shown", shown).await;
     done(
         &mut daemon,
         &["recover", "--mirror", "test", "--topics", &topic],
     )
     .await;
     daemon
-        .wait_until("it is noted", SOON, |status| {
+        .wait_until("it is noted", |status| {
             is_in(status, &topic, 0, "MIRRORING") && reason(status, &topic, 0).is_empty()
         })
         .await;
@@ -730,9 +720,9 @@ async fn a_copy_that_was_behind_for_too_long_may_lack_deletions() {
     produce(source, &topic, 0, &[old("a"), old("b")]).await;
     // A first copy is complete, however old the records are.
     let mut daemon = start(source, destination, &[&topic]);
-    wait_mirrored(&mut daemon, &topic, 0, SOON).await;
+    wait_mirrored(&mut daemon, &topic, 0).await;
     let uncertain = "truemirror_uncertain";
-    poll_until("the metric", SOON, async || {
+    poll_until("the metric", async || {
         let found = series(&daemon.metrics().await?, uncertain, &[("topic", &topic)]);
         (!found.is_empty())
             .then_some(())
@@ -745,13 +735,13 @@ async fn a_copy_that_was_behind_for_too_long_may_lack_deletions() {
     produce(source, &topic, 0, &[old("c")]).await;
     daemon.start_again();
     daemon
-        .wait_until("the doubt is shown", SOON, |status| {
+        .wait_until("the doubt is shown", |status| {
             reason(status, &topic, 0).contains("missed deletions from offset 2 on")
         })
         .await;
     let said = daemon.log_lines_with(&["WARN", "delete.retention.ms"]);
     assert_eq!(said.len(), 1, "{said:?}");
-    poll_until("the metric", SOON, async || {
+    poll_until("the metric", async || {
         let found = daemon.metric_sum(uncertain, &labels).await;
         if found == 1.0 {
             Ok(())
@@ -771,18 +761,11 @@ async fn a_copy_that_was_behind_for_too_long_may_lack_deletions() {
         "policy.on_gap = \"fail\"\n[mirror.source]",
     );
     let mut daemon = Daemon::start(&text);
-    wait_mirrored(&mut daemon, &other, 0, SOON).await;
+    wait_mirrored(&mut daemon, &other, 0).await;
     crate::support::steps::end(&mut daemon).await;
     produce(source, &other, 0, &[old("b")]).await;
     daemon.start_again();
-    wait_failed(
-        &mut daemon,
-        &other,
-        0,
-        &["offset 1", "delete.retention.ms"],
-        SOON,
-    )
-    .await;
+    wait_failed(&mut daemon, &other, 0, &["offset 1", "delete.retention.ms"]).await;
 }
 
 // ---- our own producer
@@ -794,7 +777,7 @@ async fn a_producer_id_whose_epochs_are_used_up_gets_a_successor() {
     source.create_topic(&topic, 1, 1, &[]).await;
     produce(source, &topic, 0, &records(1, 4)).await;
     let mut daemon = start(source, destination, &[&topic]);
-    wait_mirrored(&mut daemon, &topic, 0, SOON).await;
+    wait_mirrored(&mut daemon, &topic, 0).await;
     crate::support::steps::end(&mut daemon).await;
     let producer = transactional(source).await;
     transaction(source, &producer, &topic, &records(2, 1), false).await;

@@ -14,8 +14,6 @@ use crate::support::poll_until;
 use crate::support::producer::{Producer, ProducerOptions, records};
 use crate::support::steps::{arrives, produce, wait_in};
 
-const SOON: Duration = Duration::from_secs(60);
-
 /// Asks for a forecast of all topics.
 fn dry<'w>(more: &[&'w str]) -> Vec<&'w str> {
     let fixed = ["failover", "--mirror", "test", "--all", "--dry-run"];
@@ -89,7 +87,7 @@ async fn the_forecast_is_the_number_of_records_that_a_dead_source_takes_along() 
     open.produce(held_back, 0, &records(5, 3)).await;
     produce(source, held_back, 0, &records(6, 7)).await;
 
-    let printed = poll_until("the forecast has what was written", SOON, async || {
+    let printed = poll_until("the forecast has what was written", async || {
         let printed = done(&mut daemon, &dry(&[])).await;
         let total = row(&printed, "total");
         (total[1] == "49" && total[3] == "1")
@@ -126,7 +124,7 @@ async fn the_forecast_is_the_number_of_records_that_a_dead_source_takes_along() 
     }
 
     source.kill(1);
-    poll_until("a silent source is unknown, not zero", SOON, async || {
+    poll_until("a silent source is unknown, not zero", async || {
         let printed = done(&mut daemon, &dry(&[])).await;
         let total = row(&printed, "total");
         (total[1] == "unknown" && total[3] == "unknown")
@@ -181,7 +179,7 @@ mod long {
                     && found["undecided_records"] == 3
                     && found["open_transaction"].is_object()
             };
-            let status = daemon.wait_until("figures", SOON, has_figures).await;
+            let status = daemon.wait_until("figures", has_figures).await;
             let seconds = daemon.metric("truemirror_stop_estimate_seconds", &[]).await;
             assert_eq!(status["mirrors"][0]["stop_estimate_seconds"], seconds);
             assert_eq!(seconds.round(), 14.0);

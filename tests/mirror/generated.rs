@@ -28,9 +28,6 @@ use crate::support::status::{is_in, partition, partitions, reason, scaled};
 use crate::support::steps::trim;
 use crate::support::{HANG, poll_until};
 
-/// Generous: this test may be all that a machine does beside another.
-const SOON: Duration = Duration::from_secs(180);
-
 /// Seeds that failed before; run in addition, always.
 const ONCE_FAILED: &[u64] = &[];
 
@@ -134,7 +131,7 @@ async fn run(seeds: &[u64]) {
         let said = daemon.log_lines_with(&[words]);
         assert!(said.is_empty(), "{said:#?}");
     }
-    let ended = daemon.terminate(SOON).await;
+    let ended = daemon.terminate().await;
     assert_eq!(ended.code(), Some(0), "{:#?}", daemon.log());
     for name in &names {
         source.delete_topic(name).await;
@@ -244,7 +241,7 @@ async fn arrived(
             .any(|one| one["state"] == "FAILED")
     };
     let status = daemon
-        .wait_until("all MIRRORING without lag", SOON, |status| {
+        .wait_until("all MIRRORING without lag", |status| {
             failed(status)
                 || topics.iter().all(|topic| {
                     is_in(status, topic, 0, "MIRRORING")
@@ -261,7 +258,7 @@ async fn arrived(
     let (from, to) = (source.direct_bootstrap(), destination.direct_bootstrap());
     // A marker follows the answer to a commit: until then its records are not seen.
     for topic in topics {
-        poll_until("all is decided", SOON, async || {
+        poll_until("all is decided", async || {
             let stable = ends(&from, topic, "read_committed").await[&0].1;
             let end = ends(&from, topic, "read_uncommitted").await[&0].1;
             (stable == end)
@@ -270,7 +267,7 @@ async fn arrived(
         })
         .await;
     }
-    wait_for_same_end(&from, &to, topics, SOON).await;
+    wait_for_same_end(&from, &to, topics).await;
 }
 
 // ---- plans
@@ -617,7 +614,7 @@ impl<'p> Topic<'p> {
         let line = format!("{} 0 ", self.name);
         let options = ProducerOptions::default();
         let producer = Producer::new(&source.direct_bootstrap(), &options).await;
-        poll_until("the cleaner", SOON, async || {
+        poll_until("the cleaner", async || {
             let record = TestRecord {
                 timestamp: Some(self.latest.max(now()) + 200),
                 ..TestRecord::new("k2", "rolls")

@@ -23,8 +23,6 @@ use truemirror::kafka::group::{
     GroupError, GroupHandle, GroupMember, GroupOptions, Identity, Membership, Wanted, boot_time,
 };
 
-const SOON: Duration = Duration::from_secs(60);
-
 /// Three brokers for the tests in `long`. Each test has its own group.
 struct Shared {
     kafka: KafkaCluster,
@@ -202,7 +200,7 @@ impl Fleet {
         F: Fn() -> Result<(), String>,
     {
         let begin = Instant::now();
-        poll_until(what, SOON, async || {
+        poll_until(what, async || {
             let mut all = BTreeSet::new();
             for sidecar in sidecars {
                 let now = sidecar.now();
@@ -371,7 +369,7 @@ async fn what_is_not_given_up_in_time_goes_all_the_same_and_is_nobodys_before() 
     // Nothing is to be given up before there is another.
     let begin = Instant::now();
     let other = fleet.start("other", None);
-    poll_until("half of it is to be given up", SOON, async || {
+    poll_until("half of it is to be given up", async || {
         let revoking = stuck.now().revoking.len();
         (revoking == 6)
             .then_some(())
@@ -418,7 +416,7 @@ async fn who_is_frozen_may_not_decide_any_more_before_another_has_its_work() {
         assert!(lease.may_decide() && lease.limit() == fleet.session * 2 / 3);
         kafka.proxy().set_mode_of_all(Mode::Mute);
         let (begin, muted_at) = (Instant::now(), boot_time());
-        poll_until("the right runs out", SOON, async || {
+        poll_until("the right runs out", async || {
             let open = lease.may_decide();
             (!open)
                 .then_some(())
@@ -437,7 +435,7 @@ async fn who_is_frozen_may_not_decide_any_more_before_another_has_its_work() {
             "nobody was hasty"
         );
         assert_eq!(frozen.work(), mine, "copying goes on");
-        poll_until("the other takes over", SOON, async || {
+        poll_until("the other takes over", async || {
             (other.work() == fleet.all())
                 .then_some(())
                 .ok_or_else(|| format!("{:?}", other.now()))
@@ -480,7 +478,7 @@ async fn of_two_processes_with_one_id_the_first_ends_with_words_that_name_it() {
     );
     assert!(!first.handle.lease().may_decide());
     assert!(first.work().is_empty() && first.now().revoking.is_empty());
-    poll_until("the second has all", SOON, async || {
+    poll_until("the second has all", async || {
         (second.work() == fleet.all())
             .then_some(())
             .ok_or_else(|| format!("{:?}", second.now()))
@@ -585,7 +583,7 @@ mod long {
             let mut led = BTreeMap::new();
             for topic in [&*topic, STATE_TOPIC] {
                 let shown = async || kafka.partitions(topic).await;
-                for (number, partition) in poll_until("the leaders", SOON, shown).await {
+                for (number, partition) in poll_until("the leaders", shown).await {
                     led.insert(
                         TopicPartition::new(topic, number),
                         partition.leader.unwrap(),
@@ -705,7 +703,7 @@ mod long {
                 }
                 let begin = Instant::now();
                 let new = fleet.start(id, None);
-                poll_until("the work is back", SOON, async || {
+                poll_until("the work is back", async || {
                     let back = new.work() == had && new.handle.lease().may_decide();
                     back.then_some(()).ok_or_else(|| format!("{:?}", new.now()))
                 })
@@ -714,7 +712,7 @@ mod long {
                 eprintln!("restart of {id} (leads: {leads}): work back after {took:?}");
                 // The end of the old session would cause a rebalance. Two heartbeats later the generation is still the same.
                 let first = new.handle.lease().last_contact().unwrap();
-                poll_until("two heartbeats", SOON, async || {
+                poll_until("two heartbeats", async || {
                     let contact = new.handle.lease().last_contact().unwrap();
                     (contact > first + Duration::from_secs(3))
                         .then_some(())
@@ -794,7 +792,7 @@ mod long {
         let request = FindCoordinatorRequest::default()
             .with_key_type(0)
             .with_coordinator_keys(vec![StrBytes::from_string(group.into())]);
-        poll_until("a coordinator", SOON, async || {
+        poll_until("a coordinator", async || {
             let id = kafka
                 .broker_ids()
                 .into_iter()
@@ -838,7 +836,7 @@ mod long {
                 kafka.kill(coordinator);
             }
             let gone = a.handle.lease().last_contact().unwrap();
-            poll_until("contact with the next coordinator", SOON, async || {
+            poll_until("contact with the next coordinator", async || {
                 for sidecar in [&a, &b] {
                     let contact = sidecar.handle.lease().last_contact().unwrap();
                     if contact <= gone + Duration::from_secs(1)

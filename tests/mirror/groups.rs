@@ -22,8 +22,6 @@ use crate::support::steps::{arrives, end_of, produce, reconfigure, restart, wait
 use crate::support::{HANG, poll_until};
 use crate::{protocol, state_cases};
 
-const SOON: Duration = Duration::from_secs(60);
-
 /// A mirror of these topics with groups whose names begin so, synced often.
 fn start(
     source: &KafkaCluster,
@@ -62,7 +60,7 @@ async fn y05_y06_groups_without_members_arrive_and_only_for_mirrored_topics() {
         ((topic.clone(), 1), (0, words())),
     ]);
     // One partition may be mirrored sooner than the other.
-    poll_until("both offsets arrive", SOON, async || {
+    poll_until("both offsets arrive", async || {
         let found = committed(destination, &group).await;
         (found == wanted)
             .then_some(())
@@ -105,7 +103,7 @@ async fn y01_y02_an_offset_beyond_the_copy_waits_at_its_end_and_then_goes_on() {
     producer.commit().await;
     wait_offset(destination, &group, &topic, 90).await;
     arrives(source, destination, &[&topic]).await;
-    wait_mirrored(&mut daemon, &topic, 0, SOON).await;
+    wait_mirrored(&mut daemon, &topic, 0).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -134,7 +132,7 @@ async fn y03_y09_whoever_reads_at_the_destination_keeps_its_place() {
     for group in &groups {
         commit(source, group, &[(&topic, 0, 20)], "").await;
     }
-    poll_until("groups are skipped", SOON, async || {
+    poll_until("groups are skipped", async || {
         let mut counts = [0.0; 2];
         for (count, reason) in counts.iter_mut().zip(["active", "ahead"]) {
             let name = "truemirror_group_offsets_skipped_total";
@@ -173,7 +171,7 @@ async fn y09_groups_of_both_protocols_go_on_where_they_were() {
         commit_as(&there, &topic, 30).await;
         wait_offset(destination, &group, &topic, 30).await;
         let here = member(destination, &group, &topic, protocol).await;
-        let first = poll_until("a record", SOON, async || match here.poll(Duration::ZERO) {
+        let first = poll_until("a record", async || match here.poll(Duration::ZERO) {
             Some(Ok(record)) => Ok(rdkafka::Message::offset(&record)),
             other => Err(format!("{other:?}")),
         })
@@ -219,7 +217,7 @@ async fn y18_a_stopped_topic_gets_its_groups_a_last_time_and_then_belongs_to_oth
     let mut daemon = Daemon::start(&config(&from, &to, &[&one, &two], &extra));
     arrives(source, destination, &[&one, &two]).await;
     for topic in [&one, &two] {
-        wait_mirrored(&mut daemon, topic, 0, SOON).await;
+        wait_mirrored(&mut daemon, topic, 0).await;
     }
     commit(source, &group, &[(&one, 0, 60), (&two, 0, 60)], "").await;
     let stop =
@@ -229,7 +227,7 @@ async fn y18_a_stopped_topic_gets_its_groups_a_last_time_and_then_belongs_to_oth
     wait_in(&mut daemon, &one, 0, "STOPPED").await;
     wait_offset(destination, &group, &one, 60).await;
     assert_eq!(offset(destination, &group, &two, 0).await, None);
-    poll_until("the topic is given back", SOON, async || {
+    poll_until("the topic is given back", async || {
         let said = daemon.log_lines_with(&["topic has its own configs again", &one]);
         said.into_iter()
             .next()
@@ -258,7 +256,7 @@ async fn y10_share_groups_are_synced_by_their_own_calls() {
     let mut daemon = start(source, destination, &[&topic], "y10-g");
     wait_offset(destination, &consumers, &topic, 30).await;
     let arrives = async |wanted: i64| {
-        poll_until("the start offset arrives", SOON, async || {
+        poll_until("the start offset arrives", async || {
             let found = share_offset(destination, &shares, &topic).await;
             (found == Ok(wanted))
                 .then_some(())
@@ -304,7 +302,7 @@ async fn y08_offsets_that_are_not_known_now_are_not_taken_for_none() {
     producer.begin().await;
     producer.produce(&topic, 0, &records(2, 1)).await;
     producer.send_offset(&direct, &group, &topic, 40).await;
-    poll_until("the group is left alone", SOON, async || {
+    poll_until("the group is left alone", async || {
         let name = "truemirror_group_offsets_skipped_total";
         let count = daemon.metric_sum(name, &[("reason", "unstable")]).await;
         (count >= 2.0)
@@ -321,7 +319,7 @@ async fn y08_offsets_that_are_not_known_now_are_not_taken_for_none() {
     commit(source, &group, &[(&topic, 0, 50)], "").await;
     let failures = ("truemirror_sync_failures_total", [("task", "groups")]);
     let before = daemon.metric_sum(failures.0, &failures.1).await;
-    poll_until("rounds fail", SOON, async || {
+    poll_until("rounds fail", async || {
         let count = daemon.metric_sum(failures.0, &failures.1).await - before;
         (count >= 2.0)
             .then_some(())
@@ -335,7 +333,7 @@ async fn y08_offsets_that_are_not_known_now_are_not_taken_for_none() {
     assert!(shown.contains(&words), "{words} in\n{shown}");
     source.proxy().clear();
     wait_offset(destination, &group, &topic, 50).await;
-    poll_until("describe is without it", SOON, async || {
+    poll_until("describe is without it", async || {
         let shown = done(&mut daemon, &["describe", "--mirror", "test"]).await;
         (!shown.contains("mirror test, groups"))
             .then_some(())
@@ -356,7 +354,7 @@ async fn y12_a_source_that_is_frozen_at_the_start_is_synced_when_it_is_back() {
     commit(source, &group, &[(&topic, 0, 70)], "").await;
     source.pause(1);
     let daemon = start(source, destination, &[&topic], "y12-g");
-    poll_until("the source is missed", SOON, async || {
+    poll_until("the source is missed", async || {
         let said = daemon.log_lines_with(&["WARN", "cannot be reached"]);
         (!said.is_empty()).then_some(()).ok_or_else(String::new)
     })

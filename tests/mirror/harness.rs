@@ -254,7 +254,7 @@ async fn configs_batches_tools_and_load() {
         2000,
         &[(topic.clone(), 0), (topic.clone(), 1)],
     );
-    crate::support::poll_until("some load", Duration::from_secs(60), async || {
+    crate::support::poll_until("some load", async || {
         (load.delivered() > 500)
             .then_some(())
             .ok_or_else(|| "not yet".into())
@@ -346,8 +346,7 @@ mod long {
         }
         let begin = Instant::now();
         let bootstrap = source.bootstrap();
-        let deadline = Duration::from_secs(60);
-        wait_for_same_end(&bootstrap, &bootstrap, &[&topic], deadline).await;
+        wait_for_same_end(&bootstrap, &bootstrap, &[&topic]).await;
         let report =
             assert_equal(&bootstrap, &bootstrap, &[&topic], &CheckOptions::default()).await;
         assert_eq!(report.records, rounds * 100_000);
@@ -473,19 +472,18 @@ mod long {
             .stderr(std::process::Stdio::null())
             .spawn()
             .unwrap();
-        let broker: u32 =
-            crate::support::poll_until("victim's broker", Duration::from_secs(120), async || {
-                if let Some(status) = victim.try_wait().unwrap() {
-                    panic!("the victim ended: {status}");
-                }
-                let text = std::fs::read_to_string(&report).map_err(|error| error.to_string())?;
-                text.parse()
-                    .map_err(|error: std::num::ParseIntError| error.to_string())
-            })
-            .await;
+        let broker: u32 = crate::support::poll_until("victim's broker", async || {
+            if let Some(status) = victim.try_wait().unwrap() {
+                panic!("the victim ended: {status}");
+            }
+            let text = std::fs::read_to_string(&report).map_err(|error| error.to_string())?;
+            text.parse()
+                .map_err(|error: std::num::ParseIntError| error.to_string())
+        })
+        .await;
         assert!(is_alive(broker));
         crate::support::process::kill_and_reap(&mut victim);
-        crate::support::poll_until("the broker's end", Duration::from_secs(60), async || {
+        crate::support::poll_until("the broker's end", async || {
             (!is_alive(broker))
                 .then_some(())
                 .ok_or_else(|| format!("pid {broker} lives"))

@@ -19,11 +19,9 @@ use rand::{Rng, SeedableRng};
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
-const SOON: Duration = Duration::from_secs(60);
-
 async fn equal(source: &KafkaCluster, destination: &KafkaCluster, topics: &[&str]) {
     let (from, to) = (source.direct_bootstrap(), destination.direct_bootstrap());
-    wait_for_same_end(&from, &to, topics, Duration::from_secs(120)).await;
+    wait_for_same_end(&from, &to, topics).await;
     let report = assert_equal(&from, &to, topics, &CheckOptions::default()).await;
     eprintln!("{} records equal", report.records);
 }
@@ -60,13 +58,13 @@ async fn killed_in_the_middle_of_a_wide_hole_nothing_is_filled_twice() {
     let mut kills = 0;
     loop {
         // The request of a killed process still grows the log, so only growth after a resume counts.
-        poll_until("a resume", SOON, async || {
+        poll_until("a resume", async || {
             let resumes = daemon.log_lines_with(&[": mirroring mirror="]).len();
             (resumes > kills).then_some(()).ok_or_else(String::new)
         })
         .await;
         let last = end_of(destination, &topic).await.clamp(10, hole_end - 1);
-        let reached = poll_until("more fillers", SOON, async || {
+        let reached = poll_until("more fillers", async || {
             let end = end_of(destination, &topic).await;
             (end > last).then_some(end).ok_or_else(|| end.to_string())
         })
@@ -131,7 +129,7 @@ mod long {
         }
         let mut dice = StdRng::seed_from_u64(seed());
         let grows = async |topic: &str, from: i64| {
-            poll_until("the copy grows", SOON, async || {
+            poll_until("the copy grows", async || {
                 if destination.partitions(topic).await.is_err() {
                     return Err("not created".to_owned());
                 }
@@ -151,7 +149,7 @@ mod long {
                 sleep(Duration::from_millis(dice.random_range(0..500))).await;
                 let leader = destination.leader_of(topic, 0).await;
                 destination.kill(leader);
-                let next = poll_until("another leader", SOON, async || {
+                let next = poll_until("another leader", async || {
                     let found = destination.partitions(topic).await?;
                     match found[&0].leader {
                         Some(next) if next != leader => Ok(next),

@@ -19,8 +19,6 @@ use crate::support::operate::{check, text};
 use crate::support::producer::{Producer, ProducerOptions, records};
 use crate::support::security::{PASSWORD, secret_file};
 
-const SOON: Duration = Duration::from_secs(60);
-
 /// Runs `init` without a terminal.
 async fn init(file: &Path, arguments: &[&str]) -> Output {
     let mut command = Command::new(env!("CARGO_BIN_EXE_truemirror"));
@@ -73,10 +71,10 @@ pub(crate) async fn begin() -> Duration {
     assert!(config.contains("   # 2 partitions\n"), "{config}");
     assert_accepted(&config, &directory).await;
     let mut daemon = Daemon::start(&config);
-    wait_for_same_end(&from, &to, &[&topic], SOON).await;
+    wait_for_same_end(&from, &to, &[&topic]).await;
     let took = begin.elapsed();
     assert_equal(&from, &to, &[&topic], &CheckOptions::default()).await;
-    assert_eq!(daemon.terminate(SOON).await.code(), Some(0));
+    assert_eq!(daemon.terminate().await.code(), Some(0));
 
     // A second run keeps the file until it is told otherwise.
     let before = std::fs::read_to_string(&file).unwrap();

@@ -1,8 +1,6 @@
 //! Stops that are interrupted while offsets behind an open transaction are being copied: nothing of what others wrote there is lost. Must not
 //! say how soon a stop is done.
 
-use std::time::Duration;
-
 use crate::support::checker::read_all;
 use crate::support::kafka::unique;
 use crate::support::operate::done;
@@ -12,8 +10,6 @@ use crate::support::producer::{Producer, ProducerOptions, records};
 use crate::support::proxy::{Action, Rule};
 use crate::support::status::wait_mirrored;
 use crate::support::steps::{end_of, produce, start, wait_in};
-
-const SOON: Duration = Duration::from_secs(60);
 
 const WRITE_TXN_MARKERS: i16 = 27;
 
@@ -44,7 +40,7 @@ async fn an_interrupted_stop_copies_what_others_wrote_behind_an_open_transaction
         open.produce(&topic, 0, &records(2, 10)).await;
         produce(source, &topic, 0, &records(3, 10)).await;
         let mut daemon = start(source, destination, &[&topic]);
-        wait_mirrored(&mut daemon, &topic, 0, SOON).await;
+        wait_mirrored(&mut daemon, &topic, 0).await;
 
         let proxy = destination.proxy();
         let before = proxy.applied();
@@ -59,13 +55,13 @@ async fn an_interrupted_stop_copies_what_others_wrote_behind_an_open_transaction
             &["stop", "--mirror", "test", "--topics", &topic, "--yes"],
         )
         .await;
-        poll_until("the stop is interrupted", SOON, async || {
+        poll_until("the stop is interrupted", async || {
             let is_met = proxy.applied() > before;
             is_met.then_some(()).ok_or_else(|| "not yet".into())
         })
         .await;
         if interruption != Interruption::ConnectionLost {
-            poll_until("one is written", SOON, async || {
+            poll_until("one is written", async || {
                 match end_of(destination, &topic).await {
                     21 => Ok(()),
                     end => Err(end.to_string()),

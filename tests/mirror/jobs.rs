@@ -22,7 +22,6 @@ use crate::support::security::{Authority, PASSWORD, add_scram_user, with_sasl, w
 use crate::support::status::scaled;
 use crate::support::steps::{arrives, produce, wait_mirroring};
 
-const SOON: Duration = Duration::from_secs(60);
 const TOPICS: usize = 3;
 const USERS: usize = 5;
 const GROUPS: usize = 5;
@@ -101,7 +100,7 @@ impl Around {
             wait_offset(destination, &group, topic, self.round).await;
         }
         let wanted: BTreeSet<Rule> = self.rules.iter().cloned().collect();
-        poll_until("exactly the source's rules are there", SOON, async || {
+        poll_until("exactly the source's rules are there", async || {
             let mut found = acls::all(destination).await;
             found.retain(|rule| rule.3.contains(&self.id));
             (found == wanted)
@@ -118,7 +117,7 @@ async fn grant_what_is_asked_for(
     clusters: [&KafkaCluster; 2],
 ) -> BTreeMap<String, usize> {
     let mut granted = BTreeMap::new();
-    poll_until("check is content", 2 * SOON, async || {
+    poll_until("check is content", async || {
         let (code, printed) = check(file, &["--json"]).await;
         let report: Value = serde_json::from_str(&printed).unwrap();
         let rows = report["rows"].as_array().unwrap().iter();
@@ -279,7 +278,7 @@ mod long {
         source.pause(1);
         let frozen = scaled(Duration::from_secs(8), Duration::from_secs(60));
         let resumed = Instant::now() + frozen;
-        poll_until("the source is missed", 2 * SOON, async || {
+        poll_until("the source is missed", async || {
             let missed = |daemon: &Daemon| daemon.log_lines_with(&["WARN", "side=source"]);
             let all = [&one, &two].iter().all(|daemon| !missed(daemon).is_empty());
             let enough = all && Instant::now() >= resumed;
@@ -299,7 +298,7 @@ mod long {
             let warned = lines.iter().filter(|line| line.contains(" WARN "));
             eprintln!("{:#?}", warned.collect::<Vec<_>>());
         }
-        poll_until("no job has anything to say any more", SOON, async || {
+        poll_until("no job has anything to say any more", async || {
             let shown = done(&mut one, &["describe", "--mirror", "test"]).await;
             let said = shown.contains("mirror test, ");
             (!said).then_some(()).ok_or(shown)

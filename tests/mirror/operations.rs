@@ -19,8 +19,6 @@ use crate::support::status::{
 };
 use crate::support::steps::{all_flow, arrives, produce, start};
 
-const SOON: Duration = Duration::from_secs(60);
-
 #[tokio::test(flavor = "multi_thread")]
 async fn o02_every_partition_counts_for_itself() {
     let (source, destination) = shared_pair().await;
@@ -31,10 +29,10 @@ async fn o02_every_partition_counts_for_itself() {
     let mut daemon = start(source, destination, &[&topic]);
     arrives(source, destination, &[&topic]).await;
     for (index, wanted) in [("0", 10.0), ("1", 20.0), ("2", 0.0)] {
-        wait_mirrored(&mut daemon, &topic, index.parse().unwrap(), SOON).await;
+        wait_mirrored(&mut daemon, &topic, index.parse().unwrap()).await;
         let labels = [("topic", topic.as_str()), ("partition", index)];
         // A status that shows a new state may come before the gauges are renewed.
-        poll_until("counters and gauges", SOON, async || {
+        poll_until("counters and gauges", async || {
             let found = [
                 daemon
                     .metric("truemirror_records_mirrored_total", &labels)
@@ -62,19 +60,19 @@ async fn o03_what_is_no_longer_mirrored_has_no_series() {
     arrives(source, destination, &[&kept, &removed]).await;
     // Its copy is kept, so it is still a partition of the mirror, and says so.
     source.delete_topic(&removed).await;
-    wait_failed(&mut daemon, &removed, 0, &["deleted", "kept"], SOON).await;
+    wait_failed(&mut daemon, &removed, 0, &["deleted", "kept"]).await;
     let labels = [("topic", removed.as_str())];
     daemon
         .wait_metric("truemirror_partition_state", &labels, 7.0)
         .await;
     assert_eq!(ends_of(destination, &removed).await, (0, 10));
     // Out of the configuration: nothing of it is left.
-    daemon.terminate(SOON).await;
+    daemon.terminate().await;
     let file = daemon.config_file();
     let text = std::fs::read_to_string(&file).unwrap();
     std::fs::write(&file, text.replace(&format!(", {removed:?}"), "")).unwrap();
     daemon.start_again();
-    wait_mirrored(&mut daemon, &kept, 0, SOON).await;
+    wait_mirrored(&mut daemon, &kept, 0).await;
     let text = daemon.metrics().await.unwrap();
     assert!(!text.contains(&removed), "{text}");
     assert!(text.contains(&kept));
@@ -97,7 +95,7 @@ async fn o05_an_open_transaction_is_undecided_and_no_lag() {
     produce(source, &topic, 0, &records(3, 100)).await;
     let mut daemon = start(source, destination, &[&topic]);
     let status = daemon
-        .wait_until("all that is decided is copied", SOON, |status| {
+        .wait_until("all that is decided is copied", |status| {
             is_in(status, &topic, 0, "MIRRORING")
                 && partition(status, &topic, 0)
                     .is_some_and(|p| p["lag_records"] == 0 && p["destination_high_watermark"] == 10)
@@ -116,7 +114,7 @@ async fn o05_an_open_transaction_is_undecided_and_no_lag() {
     assert_eq!(ends_of(destination, &topic).await, (0, 10));
     open.commit().await;
     daemon
-        .wait_until("all of it is decided and copied", SOON, |status| {
+        .wait_until("all of it is decided and copied", |status| {
             partition(status, &topic, 0)
                 .is_some_and(|p| p["undecided_records"] == 0 && p["lag_records"] == 0)
         })
@@ -132,7 +130,7 @@ async fn o06_topics_that_are_created_later_are_found_the_empty_ones_too() {
     let (one, two) = (format!("{prefix}-1"), format!("{prefix}-2"));
     let mut daemon = start(source, destination, &[&format!("{prefix}.*")]);
     daemon
-        .wait_until("it runs", SOON, |status| status["mirrors"][0].is_object())
+        .wait_until("it runs", |status| status["mirrors"][0].is_object())
         .await;
     source.create_topic(&one, 2, 1, &[]).await;
     produce(source, &one, 0, &records(1, 10)).await;
@@ -141,9 +139,7 @@ async fn o06_topics_that_are_created_later_are_found_the_empty_ones_too() {
     source.create_topic(&two, 3, 1, &[]).await;
     arrives_soon(source, destination, &two).await;
     let status = daemon
-        .wait_until("both mirrored", SOON, |status| {
-            count(status, "MIRRORING") == 5
-        })
+        .wait_until("both mirrored", |status| count(status, "MIRRORING") == 5)
         .await;
     for (topic, partitions) in [(&one, 2), (&two, 3)] {
         assert_eq!(
@@ -159,7 +155,7 @@ async fn o06_topics_that_are_created_later_are_found_the_empty_ones_too() {
 /// Within one refresh (1 s), and what busy cores need besides.
 async fn arrives_soon(source: &KafkaCluster, destination: &KafkaCluster, topic: &str) {
     let (from, to) = (source.bootstrap(), destination.bootstrap());
-    wait_for_same_end(&from, &to, &[topic], SOON).await;
+    wait_for_same_end(&from, &to, &[topic]).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -181,13 +177,13 @@ async fn o08_with_nothing_to_copy_there_are_few_requests_and_little_work() {
     let text = text.replace("interval = \"1s\"", "interval = \"5s\"");
     let mut daemon = Daemon::start(&text);
     for index in 0..2 {
-        wait_mirrored(&mut daemon, &idle, index, SOON).await;
-        wait_mirrored(&mut daemon, &deleted, index, SOON).await;
+        wait_mirrored(&mut daemon, &idle, index).await;
+        wait_mirrored(&mut daemon, &deleted, index).await;
     }
     assert_quiet(&daemon, source, destination, "idle").await;
     source.delete_topic(&deleted).await;
     for index in 0..2 {
-        wait_failed(&mut daemon, &deleted, index, &["deleted"], SOON).await;
+        wait_failed(&mut daemon, &deleted, index, &["deleted"]).await;
     }
     assert_quiet(&daemon, source, destination, "one topic FAILED").await;
     produce(source, &idle, 0, &records(2, 10)).await;
@@ -237,20 +233,16 @@ async fn o09_hundreds_of_topics_are_mirrored_side_by_side() {
     write_one_each(source, &topics, PARTITIONS).await;
     let mut daemon = start(source, destination, &[&format!("{prefix}-.*")]);
     let (rss, files) = {
-        daemon
-            .wait_until("the process answers", SOON, |_| true)
-            .await;
+        daemon.wait_until("the process answers", |_| true).await;
         let pid = daemon.pid().unwrap();
         (resident_bytes(pid).unwrap(), open_files(pid).unwrap())
     };
     daemon
-        .wait_until("all MIRRORING", 3 * SOON, |status| {
-            count(status, "MIRRORING") == all
-        })
+        .wait_until("all MIRRORING", |status| count(status, "MIRRORING") == all)
         .await;
-    mirrored(&mut daemon, all, SOON).await;
+    mirrored(&mut daemon, all).await;
     write_one_each(source, &topics, PARTITIONS).await;
-    mirrored(&mut daemon, 2 * all, SOON).await;
+    mirrored(&mut daemon, 2 * all).await;
     let pid = daemon.pid().unwrap();
     let grown = resident_bytes(pid).unwrap().saturating_sub(rss);
     // Records in memory up to the limit, and what a partition costs with its metrics and its place in the status.
@@ -284,8 +276,8 @@ async fn write_one_each(cluster: &KafkaCluster, topics: &[String], partitions: i
         .await;
 }
 
-async fn mirrored(daemon: &mut Daemon, count: usize, deadline: Duration) {
-    poll_until("all records mirrored", deadline, async || {
+async fn mirrored(daemon: &mut Daemon, count: usize) {
+    poll_until("all records mirrored", async || {
         let text = daemon.metrics().await?;
         let found: f64 = series(&text, "truemirror_records_mirrored_total", &[])
             .iter()
@@ -313,7 +305,7 @@ mod long {
         let load = Load::start(&source.bootstrap(), 1000, &partitions);
         let mut daemon = start(source, destination, &[&topic]);
         daemon
-            .wait_until("all mirroring", SOON, |status| {
+            .wait_until("all mirroring", |status| {
                 count(status, "MIRRORING") == PARTITIONS as usize
             })
             .await;

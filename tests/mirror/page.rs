@@ -7,16 +7,16 @@ use self::browser::{document, text};
 use crate::support::daemon::Daemon;
 use crate::support::kafka::unique;
 use crate::support::pairs::proxied_pair;
+use crate::support::poll_until;
 use crate::support::producer::TestRecord;
 use crate::support::proxy::Mode;
 use crate::support::status::{wait_failed, wait_mirrored};
 use crate::support::steps::{produce, start};
-use crate::support::{HANG, poll_until};
 
 /// Opens the page until its first line begins with `headline`, and it has `words` somewhere.
 async fn shows(daemon: &mut Daemon, headline: &str, words: &str) -> String {
     let url = format!("http://{}/", daemon.http_addr().await);
-    poll_until(words, HANG, async || {
+    poll_until(words, async || {
         let page = document(&url).await;
         let found = text(&page, "headline");
         (found.starts_with(headline) && page.contains(words))
@@ -33,7 +33,7 @@ async fn the_page_follows_a_mirror_through_a_failure_and_the_loss_of_its_source(
     let (good, bad) = (unique("page-good"), unique("page-bad"));
     source.create_topic(&good, 1, 1, &[]).await;
     let mut daemon = start(source, destination, &[&good, &bad]);
-    wait_mirrored(&mut daemon, &good, 0, HANG).await;
+    wait_mirrored(&mut daemon, &good, 0).await;
     shows(
         &mut daemon,
         "1 of 1 partition",
@@ -47,7 +47,7 @@ async fn the_page_follows_a_mirror_through_a_failure_and_the_loss_of_its_source(
         produce(cluster, &bad, 0, &[TestRecord::new(key, "value")]).await;
     }
     daemon.start_again();
-    wait_failed(&mut daemon, &bad, 0, &["differ"], HANG).await;
+    wait_failed(&mut daemon, &bad, 0, &["differ"]).await;
     let page = shows(
         &mut daemon,
         "1 of 2 partitions mirror; 1 FAILED",
@@ -58,7 +58,7 @@ async fn the_page_follows_a_mirror_through_a_failure_and_the_loss_of_its_source(
 
     source.proxy().set_mode_of_all(Mode::Refuse);
     let is_gone = |status: &serde_json::Value| status["mirrors"][0]["source"]["reachable"] == false;
-    daemon.wait_until("the source is gone", HANG, is_gone).await;
+    daemon.wait_until("the source is gone", is_gone).await;
     shows(
         &mut daemon,
         "0 of 2 partitions mirror",
@@ -101,7 +101,7 @@ mod long {
         );
         let mut daemon = Daemon::start(&text.replace("interval = \"1s\"", "interval = \"30s\""));
         // Each look at the status would delay a debug build.
-        poll_until("all partitions mirror", 3 * HANG, async || {
+        poll_until("all partitions mirror", async || {
             let count = daemon.log_lines_with(&["mirroring mirror="]).len();
             (count >= 5_000)
                 .then_some(())
@@ -129,7 +129,7 @@ mod long {
                 .map(Vec::len)
         };
         let before = samples().await;
-        poll_until("a sample", HANG, async || {
+        poll_until("a sample", async || {
             (samples().await > before)
                 .then_some(())
                 .ok_or_else(String::new)

@@ -1,7 +1,6 @@
 //! `truemirror plan`: what it says is what `run` does, and it does nothing itself.
 
 use std::path::Path;
-use std::time::Duration;
 
 use kafka_protocol::messages::ListGroupsRequest;
 use serde_json::Value;
@@ -16,8 +15,6 @@ use crate::support::security::add_scram_user;
 use crate::support::status::wait_mirrored;
 use crate::support::steps::{arrives, end, grow, produce, stop_and_time};
 use crate::support::{HANG, poll_until};
-
-const SOON: Duration = Duration::from_secs(60);
 
 struct Ran {
     code: Option<i32>,
@@ -233,11 +230,11 @@ async fn what_run_has_done_is_not_planned_again() {
     );
     let mut daemon = Daemon::start(&text);
     arrives(source, destination, &[&topic]).await;
-    wait_mirrored(&mut daemon, &topic, 1, SOON).await;
+    wait_mirrored(&mut daemon, &topic, 1).await;
     wait_offset(destination, &group, &topic, 40).await;
     let file = daemon.config_file();
     // The other partition may still wait for its hold to be seen.
-    let done = poll_until("nothing is left to do", SOON, async || {
+    let done = poll_until("nothing is left to do", async || {
         let plan = plan(&file).await;
         if plan.json["changes"] == 0 && plan.json["refused"] == 0 {
             Ok(plan)
@@ -267,7 +264,7 @@ async fn what_run_has_done_is_not_planned_again() {
     assert_eq!(more.json["changes"], 2, "{}", more.table);
     daemon.start_again();
     wait_offset(destination, &group, &topic, 50).await;
-    poll_until("it does as planned", SOON, async || {
+    poll_until("it does as planned", async || {
         let found = destination.partitions(&topic).await?.len();
         (found == 3).then_some(()).ok_or_else(|| found.to_string())
     })

@@ -6,10 +6,10 @@ use serde_json::Value;
 
 use crate::support::daemon::{Daemon, config, verified};
 use crate::support::kafka::{shared_pair, unique};
+use crate::support::poll_until;
 use crate::support::producer::{Producer, ProducerOptions, records};
 use crate::support::prometheus::{Prometheus, escaped};
 use crate::support::steps::wait_mirroring;
-use crate::support::{HANG, poll_until};
 
 const BOARD: &str = include_str!("../../deploy/grafana/truemirror.json");
 
@@ -54,7 +54,7 @@ async fn every_query_of_the_board_and_every_alert_works_on_a_mirror() {
     queries(&board["panels"], &mut all);
     assert!(all.len() > 25, "{all:?}");
     let wanted = BTreeSet::from(EMPTY_WHILE_WELL);
-    poll_until("the panels have data", HANG, async || {
+    poll_until("the panels have data", async || {
         let empty = all
             .iter()
             .filter(|(_, text)| prometheus.query(text).is_empty());

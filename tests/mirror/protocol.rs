@@ -22,8 +22,6 @@ use crate::support::raw::{API_VERSIONS, FETCH, on_fetch_answer};
 use crate::support::status::{Progress, is_in, scaled, wait_mirrored};
 use crate::support::steps::end_of;
 
-const SOON: Duration = Duration::from_secs(60);
-
 /// Two clusters of two brokers each, behind proxies, which a test has for itself. Node 1 is also the controller.
 pub(crate) async fn proxied_pair() -> Turn {
     static KIND: Kind<2> = Kind::new(1);
@@ -50,7 +48,7 @@ fn start(source: &str, destination: &KafkaCluster, topic: &str, request_timeout:
 
 async fn arrives(source: &KafkaCluster, destination: &KafkaCluster, topic: &str) {
     let (from, to) = (source.direct_bootstrap(), destination.direct_bootstrap());
-    wait_for_same_end(&from, &to, &[topic], SOON).await;
+    wait_for_same_end(&from, &to, &[topic]).await;
     assert_equal(&from, &to, &[topic], &CheckOptions::default()).await;
 }
 
@@ -88,7 +86,7 @@ async fn p01_a_broker_that_answers_api_versions_in_version_0_is_asked_again() {
         proxy.applied()
     });
     let mut daemon = start(&source.bootstrap(), destination, &topic, "30s");
-    wait_mirrored(&mut daemon, &topic, 0, SOON).await;
+    wait_mirrored(&mut daemon, &topic, 0).await;
     arrives(source, destination, &topic).await;
     for (cluster, before) in [source, destination].into_iter().zip(before) {
         let proxy = cluster.proxy();
@@ -142,7 +140,7 @@ async fn p03_a_lost_fetch_session_is_made_anew() {
 
 async fn wait_mirroring(daemon: &mut Daemon, topic: &str, partitions: i32) {
     daemon
-        .wait_until("all mirroring", SOON, |status| {
+        .wait_until("all mirroring", |status| {
             (0..partitions).all(|p| is_in(status, topic, p, "MIRRORING"))
         })
         .await;
@@ -150,7 +148,7 @@ async fn wait_mirroring(daemon: &mut Daemon, topic: &str, partitions: i32) {
 
 /// Waits until so many records of a topic were mirrored by this start of the daemon.
 async fn mirrored_beyond(daemon: &mut Daemon, topic: &str, count: u64) {
-    poll_until("records mirrored", SOON, async || {
+    poll_until("records mirrored", async || {
         let labels = [("topic", topic)];
         let mirrored = daemon
             .metric_sum("truemirror_records_mirrored_total", &labels)
@@ -198,7 +196,7 @@ async fn p04_a_lagging_follower_and_an_answer_that_names_another_replica_do_not_
     let producer = Producer::new(&alive, &options).await;
     producer.produce(&topic, 0, &records(3, 100)).await;
     source.resume(2);
-    poll_until("the follower has all records", SOON, async || {
+    poll_until("the follower has all records", async || {
         let end = end_of(source, &topic).await;
         (end == 120).then_some(()).ok_or_else(|| end.to_string())
     })
@@ -244,7 +242,7 @@ async fn p05_throttling_is_waited_for_and_shown() {
     let timeout = "[destination]\nrequest_timeout = \"10s\"\n";
     let mut daemon = Daemon::start(&text.replacen("[destination]\n", timeout, 1));
     wait_mirroring(&mut daemon, &topic, 1).await;
-    poll_until("throttled", SOON, async || {
+    poll_until("throttled", async || {
         let labels = [("side", "source")];
         match daemon
             .metric_sum("truemirror_throttle_seconds_total", &labels)
@@ -256,9 +254,8 @@ async fn p05_throttling_is_waited_for_and_shown() {
     })
     .await;
     let connections = proxy.connections();
-    let whole = Duration::from_secs_f64(f64::from(bytes) / quota * 3.0);
     let (from, to) = (source.direct_bootstrap(), destination.direct_bootstrap());
-    wait_for_same_end(&from, &to, &[&topic], whole + SOON).await;
+    wait_for_same_end(&from, &to, &[&topic]).await;
     let took = begin.elapsed();
     set_fetch_quota(source, None).await;
     assert_equal(&from, &to, &[&topic], &CheckOptions::default()).await;
@@ -296,14 +293,14 @@ async fn p06_null_records_are_no_data() {
         .proxy()
         .add(Rule::on(FETCH, Action::ReplaceAnswer(null)));
     let mut daemon = start(&source.bootstrap(), destination, &topic, "30s");
-    poll_until("null records answered", SOON, async || {
+    poll_until("null records answered", async || {
         match nulls.load(Ordering::Relaxed) {
             0 => Err("none".into()),
             _ => Ok(()),
         }
     })
     .await;
-    wait_mirrored(&mut daemon, &topic, 0, SOON).await;
+    wait_mirrored(&mut daemon, &topic, 0).await;
     produce(source, &topic, 0, &records(1, 10)).await;
     arrives(source, destination, &topic).await;
     assert_never_failed(&mut daemon).await;
@@ -380,7 +377,7 @@ mod long {
             "metadata_refresh_interval = \"1h\"",
         );
         let mut daemon = Daemon::start(&text);
-        wait_mirrored(&mut daemon, &topic, 0, SOON).await;
+        wait_mirrored(&mut daemon, &topic, 0).await;
         tokio::time::sleep(scaled(Duration::from_secs(10), Duration::from_secs(60))).await;
         produce(source, &topic, 0, &records(2, 1)).await;
         arrives(source, destination, &topic).await;
@@ -417,7 +414,7 @@ mod long {
             } else {
                 "truemirror_destination_last_contact_seconds"
             };
-            poll_until("silence and lag are shown", SOON, async || {
+            poll_until("silence and lag are shown", async || {
                 let silence = daemon.metric(side, &[]).await;
                 let labels = [("topic", topic.as_str()), ("partition", "0")];
                 let lag = daemon.metric("truemirror_lag_seconds", &labels).await;

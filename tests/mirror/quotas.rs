@@ -17,8 +17,6 @@ use crate::support::producer::records;
 use crate::support::status::{count, wait_rounds};
 use crate::support::steps::{arrives, end, produce, start, stop_and_time};
 
-const SOON: Duration = Duration::from_secs(60);
-
 /// Quotas belong to a whole cluster, and a mirror that copies them copies those of the other tests as well: one test at a time.
 pub(crate) static TURN: Mutex<()> = Mutex::const_new(());
 
@@ -46,7 +44,7 @@ pub(crate) async fn set_quota(
     let request = AlterClientQuotasRequest::default().with_entries(vec![entry]);
     let answer = cluster.admin(1, &request).await;
     assert_eq!(answer.entries[0].error_code, 0, "{answer:?}");
-    poll_until("the quota is shown", SOON, async || {
+    poll_until("the quota is shown", async || {
         let found = quotas(cluster, of).await.get(key).copied();
         (found == value)
             .then_some(())
@@ -78,7 +76,7 @@ pub(crate) async fn wait_quotas(cluster: &KafkaCluster, of: (&str, &str), wanted
         .iter()
         .map(|(key, value)| ((*key).to_owned(), *value))
         .collect();
-    poll_until("the quotas are there", SOON, async || {
+    poll_until("the quotas are there", async || {
         let found = quotas(cluster, of).await;
         (found == wanted)
             .then_some(())
@@ -117,7 +115,7 @@ async fn quotas_of_the_source_are_set_and_those_of_the_destination_stay() {
     wait_quotas(destination, user, &wanted).await;
     wait_quotas(destination, client, &[("request_percentage", 1234.5)]).await;
     // Counted when the answer is there, which brokers may be ahead of.
-    poll_until("they are counted", SOON, async || {
+    poll_until("they are counted", async || {
         let copied = daemon.metric_sum("truemirror_quotas_copied_total", &[]);
         let copied = copied.await;
         (copied >= 2.0)
@@ -165,7 +163,7 @@ async fn quotas_are_left_alone_unless_somebody_wants_them_copied_and_after_the_s
     let mut last = rounds(&mut daemon).await;
     let quiet = Duration::from_secs(5);
     let mut since = Instant::now();
-    poll_until("rounds have ended", SOON, async || {
+    poll_until("rounds have ended", async || {
         let now = rounds(&mut daemon).await;
         if now != last {
             (last, since) = (now, Instant::now());
@@ -177,7 +175,7 @@ async fn quotas_are_left_alone_unless_somebody_wants_them_copied_and_after_the_s
     .await;
     set_quota(source, after, "producer_byte_rate", Some(1e9)).await;
     let until = Instant::now() + quiet;
-    poll_until("some time", SOON, async || {
+    poll_until("some time", async || {
         assert_eq!(quotas(destination, after).await.len(), 0);
         (Instant::now() > until)
             .then_some(())
@@ -211,7 +209,7 @@ async fn c09_topics_that_a_quota_holds_back_are_all_created_and_none_fails() {
     let mut daemon = Daemon::start(&text.replacen("[destination]\n", &named, 1));
     let all = TOPICS * PARTITIONS as usize;
     daemon
-        .wait_until("all are MIRRORING", 2 * SOON, |status| {
+        .wait_until("all are MIRRORING", |status| {
             count(status, "MIRRORING") == all
         })
         .await;

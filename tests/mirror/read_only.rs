@@ -27,8 +27,6 @@ use crate::support::status::{scaled, seed, wait_mirrored, wait_rounds};
 use crate::support::steps::{arrives, produce, reconfigure, wait_config, wait_in};
 use crate::support::{HANG, poll_until};
 
-const SOON: Duration = Duration::from_secs(60);
-
 /// What denies everybody to write to a topic.
 fn deny(topic: &str) -> Rule {
     rule((TOPIC, topic, LITERAL), "*", "*", WRITE, DENY)
@@ -77,7 +75,7 @@ async fn assert_refused(producer: &Producer, topic: &str) {
 /// What the mirror's job says hinders it, once it says so.
 async fn wait_hindered(daemon: &mut Daemon, words: &str) {
     daemon
-        .wait_until(words, SOON, |status| {
+        .wait_until(words, |status| {
             let jobs = status["mirrors"][0]["jobs"].as_array().unwrap();
             let job = jobs.iter().find(|job| job["name"] == "read_only");
             let said = job.and_then(|job| job["last_error"].as_str());
@@ -109,10 +107,10 @@ async fn others_are_refused_from_the_hold_to_stopped_and_no_longer() {
     let text = configured(source, destination, &[&topic], "acl", extra);
     let mut daemon = Daemon::start(&text);
     arrives(source, destination, &[&topic]).await;
-    wait_mirrored(&mut daemon, &topic, 0, SOON).await;
+    wait_mirrored(&mut daemon, &topic, 0).await;
     let mirrored = [own.clone(), copied.clone(), deny(&topic)];
     wait_rules(destination, &mirrored).await;
-    poll_until("it is shown", SOON, async || {
+    poll_until("it is shown", async || {
         let shown = is_shown_denied(&mut daemon, &topic).await;
         shown.then_some(()).ok_or_else(|| "not yet".to_owned())
     })
@@ -202,7 +200,7 @@ async fn nothing_is_denied_by_who_would_be_denied_too() {
     wait_rules(destination, &everything).await;
     produce(source, &topic, 0, &records(1, 100)).await;
     arrives(source, destination, &[&topic]).await;
-    wait_mirrored(&mut daemon, &topic, 0, SOON).await;
+    wait_mirrored(&mut daemon, &topic, 0).await;
     let shown = done(&mut daemon, &["describe"]).await;
     assert!(
         shown.contains("mirror test, read_only: truemirror's principal is no super user"),
@@ -327,7 +325,7 @@ async fn another_file_lifts_and_denies() {
     wait_rules(destination, &[]).await;
     produce(source, &stays, 0, &records(1, 100)).await;
     arrives(source, destination, &[&stays]).await;
-    poll_until("it is shown", SOON, async || {
+    poll_until("it is shown", async || {
         let shown = is_shown_denied(&mut daemon, &stays).await;
         (!shown).then_some(()).ok_or_else(|| "not yet".to_owned())
     })
@@ -405,7 +403,7 @@ async fn without_an_authorizer_it_is_said_and_mirrored() {
     arrives(source, destination, &[&topic]).await;
     wait_hindered(&mut daemon, "has no authorizer").await;
     let failures = "truemirror_sync_failures_total";
-    poll_until("several looks", SOON, async || {
+    poll_until("several looks", async || {
         let count = daemon.metric_sum(failures, &[("task", "read_only")]).await;
         (count >= 3.0)
             .then_some(())

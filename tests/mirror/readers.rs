@@ -17,7 +17,6 @@ use crate::support::status::wait_mirrored;
 use crate::support::steps::{arrives, end_of, start, trim};
 use crate::support::{HANG, poll_until};
 
-const SOON: Duration = Duration::from_secs(60);
 const WAIT: Duration = Duration::from_secs(20);
 
 /// One record each minute, in transactions of three of which every second is aborted; the first ones are trimmed.
@@ -41,7 +40,7 @@ async fn hard_topic(source: &KafkaCluster, topic: &str) {
         }
     }
     // The last marker follows the answer to the abort.
-    poll_until("the last marker", SOON, async || {
+    poll_until("the last marker", async || {
         let end = ends(&source.direct_bootstrap(), topic, "read_committed").await[&0].1;
         (end == 80).then_some(()).ok_or_else(|| end.to_string())
     })
@@ -88,7 +87,7 @@ async fn console_consumers_see_the_same_on_both_sides() {
     let topic = unique("console");
     hard_topic(source, &topic).await;
     let mut daemon = start(source, destination, &[&topic]);
-    wait_mirrored(&mut daemon, &topic, 0, SOON).await;
+    wait_mirrored(&mut daemon, &topic, 0).await;
     arrives(source, destination, &[&topic]).await;
     let (wanted, committed, uncommitted) = tokio::join!(
         console(source, &topic, "read_committed"),
@@ -152,7 +151,7 @@ async fn a_librdkafka_consumer_seeks_to_filled_offsets_and_asks_for_times() {
     let topic = unique("seeks");
     hard_topic(source, &topic).await;
     let mut daemon = start(source, destination, &[&topic]);
-    wait_mirrored(&mut daemon, &topic, 0, SOON).await;
+    wait_mirrored(&mut daemon, &topic, 0).await;
     arrives(source, destination, &[&topic]).await;
     let end = end_of(destination, &topic).await;
     let group = unique("group");

@@ -26,8 +26,6 @@ use kafka_protocol::protocol::StrBytes;
 use rand::Rng;
 use tokio::time::sleep;
 
-const SOON: Duration = Duration::from_secs(60);
-
 const RECREATE: &str = "[mirror.policy]\non_divergence = \"recreate\"\n";
 
 /// Api key of DeleteTopics.
@@ -96,7 +94,7 @@ async fn topic_command(daemon: &mut Daemon, command: &str, topic: &str) {
 
 /// Waits until the destination topic has its own `retention.ms`.
 async fn wait_restored(cluster: &KafkaCluster, topic: &str, retention_ms: &str) {
-    poll_until("its configs are its own", SOON, async || {
+    poll_until("its configs are its own", async || {
         let of = ConfigOf::Topic(topic.to_owned());
         let found = cluster.describe_config(&of).await;
         match found["retention.ms"].as_str() {
@@ -119,9 +117,9 @@ async fn a_foreign_record_goes_with_its_topic_and_all_partitions_flow_again_unde
     produce(source, &other, 0, &records(1, 50)).await;
     let load = load(source, &topic, 3);
     let mut daemon = start_recreating(source, destination, &[&topic, &other]);
-    wait_mirrored(&mut daemon, &other, 0, SOON).await;
+    wait_mirrored(&mut daemon, &other, 0).await;
     daemon
-        .wait_until("all mirror", SOON, |status| count(status, "MIRRORING") == 4)
+        .wait_until("all mirror", |status| count(status, "MIRRORING") == 4)
         .await;
     let before = [&topic, &other].map(|topic| topic_id(destination, topic));
     let before = futures::future::join_all(before).await;
@@ -131,7 +129,7 @@ async fn a_foreign_record_goes_with_its_topic_and_all_partitions_flow_again_unde
     proxy.add(Rule::on(DELETE_TOPICS, Action::CutRequest));
     produce(destination, &topic, 1, &records(9, 1)).await;
     daemon
-        .wait_until("the reason is shown", SOON, |status| {
+        .wait_until("the reason is shown", |status| {
             is_in(status, &topic, 1, "FAILED")
                 && reason(status, &topic, 1).contains("is to be deleted and mirrored again")
                 && reason(status, &topic, 0).contains("another partition of the topic differs")
@@ -139,9 +137,7 @@ async fn a_foreign_record_goes_with_its_topic_and_all_partitions_flow_again_unde
         .await;
     proxy.clear();
     daemon
-        .wait_until("all mirror again", SOON, |status| {
-            count(status, "MIRRORING") == 4
-        })
+        .wait_until("all mirror again", |status| count(status, "MIRRORING") == 4)
         .await;
     load.stop().await;
     arrives(source, destination, &[&topic, &other]).await;
@@ -177,7 +173,7 @@ async fn a_topic_that_was_there_and_is_another_is_replaced() {
     produce(destination, &topic, 0, &records(2, 30)).await;
     produce(destination, &topic, 1, &records(3, 5)).await;
     let mut daemon = start_recreating(source, destination, &[&topic]);
-    wait_mirrored(&mut daemon, &topic, 0, SOON).await;
+    wait_mirrored(&mut daemon, &topic, 0).await;
     arrives(source, destination, &[&topic]).await;
     let lines = announced(&daemon);
     assert_eq!(lines.len(), 1, "{lines:#?}");
@@ -191,7 +187,7 @@ async fn killed_while_it_recreates_it_ends_what_was_begun_and_deletes_no_more_th
     let load = load(source, &topic, 3);
     let mut daemon = start_recreating(source, destination, &[&topic]);
     daemon
-        .wait_until("all mirror", SOON, |status| count(status, "MIRRORING") == 3)
+        .wait_until("all mirror", |status| count(status, "MIRRORING") == 3)
         .await;
     for round in 0..scaled(2, 20) {
         daemon.kill();
@@ -210,7 +206,7 @@ async fn killed_while_it_recreates_it_ends_what_was_begun_and_deletes_no_more_th
                 }
                 daemon.start_again();
                 daemon
-                    .wait_until("all mirror", SOON, |status| count(status, "MIRRORING") == 3)
+                    .wait_until("all mirror", |status| count(status, "MIRRORING") == 3)
                     .await;
             } => {}
         }
@@ -252,7 +248,7 @@ async fn two_sidecars_recreate_a_topic_once_whoever_owns_what() {
     });
     for daemon in &mut sidecars {
         daemon
-            .wait_until("half of them mirror", SOON, |status| {
+            .wait_until("half of them mirror", |status| {
                 partitions(status).len() == 3 && count(status, "MIRRORING") == 3
             })
             .await;
@@ -260,7 +256,7 @@ async fn two_sidecars_recreate_a_topic_once_whoever_owns_what() {
     for partition in [0, 5] {
         let before = topic_id(destination, &topic).await;
         produce(destination, &topic, partition, &records(9, 1)).await;
-        poll_until("it is another topic", SOON, async || {
+        poll_until("it is another topic", async || {
             let now = topic_id(destination, &topic).await;
             if now.is_some() && now != before {
                 Ok(())
@@ -271,7 +267,7 @@ async fn two_sidecars_recreate_a_topic_once_whoever_owns_what() {
         .await;
         for daemon in &mut sidecars {
             daemon
-                .wait_until("half of them mirror again", SOON, |status| {
+                .wait_until("half of them mirror again", |status| {
                     count(status, "MIRRORING") == 3
                 })
                 .await;
@@ -294,7 +290,7 @@ async fn a_stopped_topic_that_is_started_again_is_recreated_or_failed_as_configu
     produce(source, &topic, 0, &records(1, 100)).await;
     let mut daemon = start(source, destination, &[&topic]);
     for index in 0..2 {
-        wait_mirrored(&mut daemon, &topic, index, SOON).await;
+        wait_mirrored(&mut daemon, &topic, index).await;
     }
     topic_command(&mut daemon, "stop", &topic).await;
     for index in 0..2 {
@@ -309,7 +305,7 @@ async fn a_stopped_topic_that_is_started_again_is_recreated_or_failed_as_configu
     topic_command(&mut daemon, "start", &topic).await;
     for index in 0..2 {
         let words = ["on_divergence = \"recreate\"", "truemirror recover"];
-        wait_failed(&mut daemon, &topic, index, &words, SOON).await;
+        wait_failed(&mut daemon, &topic, index, &words).await;
     }
     assert_eq!(all_ends(destination, &topic).await, stopped);
     // It is not the source's, so nothing is held.
@@ -323,7 +319,7 @@ async fn a_stopped_topic_that_is_started_again_is_recreated_or_failed_as_configu
     );
     daemon.start_again();
     for index in 0..2 {
-        wait_mirrored(&mut daemon, &topic, index, SOON).await;
+        wait_mirrored(&mut daemon, &topic, index).await;
     }
     arrives(source, destination, &[&topic]).await;
     let lines = deletions(&daemon);
@@ -337,7 +333,7 @@ async fn a_stopped_topic_that_is_started_again_is_recreated_or_failed_as_configu
     topic_command(&mut daemon, "start", &topic).await;
     produce(source, &topic, 1, &records(4, 20)).await;
     for index in 0..2 {
-        wait_mirrored(&mut daemon, &topic, index, SOON).await;
+        wait_mirrored(&mut daemon, &topic, index).await;
     }
     arrives(source, destination, &[&topic]).await;
     let lines = deletions(&daemon);
@@ -354,10 +350,10 @@ async fn a_paused_topic_is_not_recreated_before_it_is_resumed() {
     }
     let mut daemon = start(source, destination, &[&paused, &other]);
     for topic in [&paused, &other] {
-        wait_mirrored(&mut daemon, topic, 0, SOON).await;
+        wait_mirrored(&mut daemon, topic, 0).await;
         produce(destination, topic, 0, &records(9, 1)).await;
         produce(source, topic, 0, &records(2, 10)).await;
-        wait_failed(&mut daemon, topic, 0, &["another writer"], SOON).await;
+        wait_failed(&mut daemon, topic, 0, &["another writer"]).await;
     }
     topic_command(&mut daemon, "pause", &paused).await;
     let before = topic_id(destination, &paused).await;
@@ -369,12 +365,12 @@ async fn a_paused_topic_is_not_recreated_before_it_is_resumed() {
         &format!("{RECREATE}[mirror.source]"),
     );
     daemon.start_again();
-    wait_mirrored(&mut daemon, &other, 0, SOON).await;
+    wait_mirrored(&mut daemon, &other, 0).await;
     wait_in(&mut daemon, &paused, 0, "FAILED").await;
     assert_eq!(topic_id(destination, &paused).await, before);
     assert_eq!(end_of(destination, &paused).await, stood_at);
     topic_command(&mut daemon, "resume", &paused).await;
-    wait_mirrored(&mut daemon, &paused, 0, SOON).await;
+    wait_mirrored(&mut daemon, &paused, 0).await;
     arrives(source, destination, &[&paused, &other]).await;
     let lines = deletions(&daemon);
     assert_eq!(lines.len(), 2, "{lines:#?}");
@@ -394,7 +390,7 @@ async fn what_could_not_be_mirrored_from_nothing_is_not_deleted() {
         &[&topic, &other],
         &format!("{RECREATE}[mirror.fill]\nprefix_limit = 49\n"),
     ));
-    wait_mirrored(&mut daemon, &topic, 0, SOON).await;
+    wait_mirrored(&mut daemon, &topic, 0).await;
     trim(source, &topic, 50).await;
     let before = topic_id(destination, &topic).await;
     // The partition that differs is another than the one whose beginning is gone.
@@ -405,9 +401,9 @@ async fn what_could_not_be_mirrored_from_nothing_is_not_deleted() {
         "partition 0 of the source starts at offset 50",
         "prefix_limit",
     ];
-    wait_failed(&mut daemon, &topic, 1, &words, SOON).await;
+    wait_failed(&mut daemon, &topic, 1, &words).await;
     restart(&mut daemon).await;
-    wait_failed(&mut daemon, &topic, 1, &words, SOON).await;
+    wait_failed(&mut daemon, &topic, 1, &words).await;
     // Whoever recreates goes on with others.
     produce(destination, &other, 1, &records(9, 1)).await;
     produce(source, &other, 1, &records(2, 10)).await;
@@ -419,7 +415,7 @@ async fn what_could_not_be_mirrored_from_nothing_is_not_deleted() {
     assert!(lines.is_empty(), "{lines:#?}");
     // The neighbours go on.
     produce(source, &topic, 0, &records(3, 10)).await;
-    poll_until("partition 0 flows", SOON, async || {
+    poll_until("partition 0 flows", async || {
         let ends = all_ends(destination, &topic).await;
         if ends[&0] == 110 {
             Ok(())
@@ -439,7 +435,7 @@ async fn a_topic_that_begins_above_0_is_recreated_with_its_beginning_filled() {
         produce(source, &topic, partition, &records(1, 100)).await;
     }
     let mut daemon = start_recreating(source, destination, &[&topic]);
-    wait_mirrored(&mut daemon, &topic, 0, SOON).await;
+    wait_mirrored(&mut daemon, &topic, 0).await;
     trim(source, &topic, 50).await;
     let before = topic_id(destination, &topic).await;
     produce(destination, &topic, 1, &records(9, 1)).await;
@@ -467,7 +463,7 @@ async fn looks_content(daemon: &mut Daemon, a: &KafkaCluster, b: &KafkaCluster, 
     let later = later(topic);
     a.create_topic(&later, 1, 1, &[]).await;
     produce(a, &later, 0, &records(7, 3)).await;
-    wait_mirrored(daemon, &later, 0, SOON).await;
+    wait_mirrored(daemon, &later, 0).await;
     arrives(a, b, &[&later]).await;
     wait_in(daemon, topic, 0, "STOPPED").await;
     for level in ["WARN", "ERROR"] {
@@ -483,7 +479,7 @@ async fn failed_over(a: &KafkaCluster, b: &KafkaCluster, topic: &str) -> Daemon 
         .await;
     produce(a, topic, 0, &records(1, 10)).await;
     let mut daemon = start(a, b, &[topic, &later(topic)]);
-    wait_mirrored(&mut daemon, topic, 0, SOON).await;
+    wait_mirrored(&mut daemon, topic, 0).await;
     topic_command(&mut daemon, "pause", topic).await;
     wait_in(&mut daemon, topic, 0, "PAUSED").await;
     produce(a, topic, 0, &records(2, 5)).await;
@@ -506,18 +502,18 @@ async fn s22_a_failback_to_a_log_with_a_tail_that_was_never_copied_is_refused_an
     );
     let mut back = start_back(b, a, &topic, "");
     let words = ["differ at offset 10:", "on_divergence = \"recreate\""];
-    wait_failed(&mut back, &topic, 0, &words, SOON).await;
+    wait_failed(&mut back, &topic, 0, &words).await;
     // Nor is it when it is looked at once more.
     failed_after(&mut back, &topic, 0).await;
     let failures = "truemirror_failures_total";
     let found = back.metric_sum(failures, &[]).await;
     topic_command(&mut back, "recover", &topic).await;
-    poll_until("it is compared anew", SOON, async || {
+    poll_until("it is compared anew", async || {
         let now = back.metric_sum(failures, &[]).await;
         (now > found).then_some(()).ok_or_else(|| now.to_string())
     })
     .await;
-    wait_failed(&mut back, &topic, 0, &words, SOON).await;
+    wait_failed(&mut back, &topic, 0, &words).await;
     end(&mut back).await;
     let after = (
         batches(a, &topic, 0).await,
@@ -535,7 +531,7 @@ async fn s22_a_failback_that_may_recreate_says_what_goes_and_brings_what_is_new(
     let mut there = failed_over(a, b, &topic).await;
     let before = topic_id(a, &topic).await;
     let mut back = start_back(b, a, &topic, RECREATE);
-    wait_mirrored(&mut back, &topic, 0, SOON).await;
+    wait_mirrored(&mut back, &topic, 0).await;
     arrives(b, a, &[&topic]).await;
     let seen = read_all(&a.bootstrap(), &topic, "read_uncommitted").await;
     assert_eq!(seen.len(), 15);
@@ -554,7 +550,7 @@ async fn s22_a_failback_that_may_recreate_says_what_goes_and_brings_what_is_new(
     let before = end_of(b, &topic).await;
     topic_command(&mut there, "start", &topic).await;
     let words = ["another writer at offset 11", "recreate"];
-    wait_failed(&mut there, &topic, 0, &words, SOON).await;
+    wait_failed(&mut there, &topic, 0, &words).await;
     assert_eq!(end_of(b, &topic).await, before);
 }
 
@@ -565,13 +561,13 @@ async fn s22_a_failback_after_a_stop_that_brought_everything_goes_on_where_the_l
     a.create_topic(&topic, 1, 1, &[]).await;
     produce(a, &topic, 0, &records(1, 15)).await;
     let mut there = start(a, b, &[&topic, &later(&topic)]);
-    wait_mirrored(&mut there, &topic, 0, SOON).await;
+    wait_mirrored(&mut there, &topic, 0).await;
     topic_command(&mut there, "stop", &topic).await;
     wait_in(&mut there, &topic, 0, "STOPPED").await;
     produce(b, &topic, 0, &records(3, 5)).await;
     let before = (topic_id(a, &topic).await, batches(a, &topic, 0).await);
     let mut back = start_back(b, a, &topic, "");
-    wait_mirrored(&mut back, &topic, 0, SOON).await;
+    wait_mirrored(&mut back, &topic, 0).await;
     arrives(b, a, &[&topic]).await;
     assert_eq!(end_of(a, &topic).await, 21);
     assert_eq!(topic_id(a, &topic).await, before.0);

@@ -2,7 +2,6 @@
 //! daemon.
 
 use std::fs;
-use std::time::Duration;
 
 use crate::support::daemon::{Daemon, another_mirror, config, member};
 use crate::support::kafka::{ConfigOf, KafkaCluster, shared_pair, unique};
@@ -12,8 +11,6 @@ use crate::support::process::signal;
 use crate::support::producer::records;
 use crate::support::steps::{arrives, end, end_of, produce, reconfigure, start};
 use serde_json::Value;
-
-const SOON: Duration = Duration::from_secs(60);
 
 fn second_mirror(source: &KafkaCluster, topic: &str) -> String {
     another_mirror("second", &source.bootstrap(), &[topic])
@@ -40,7 +37,7 @@ fn mirror<'s>(status: &'s Value, name: &str) -> Option<&'s Value> {
 async fn wait_has(daemon: &mut Daemon, name: &str, topics: Option<&[&str]>) {
     let what = format!("{name} has {topics:?}");
     daemon
-        .wait_until(&what, SOON, |status| {
+        .wait_until(&what, |status| {
             let found = mirror(status, name).map(|mirror| {
                 let partitions = mirror["partitions"].as_array().unwrap();
                 let right = partitions.iter().filter(|one| one["state"] == "MIRRORING");
@@ -58,7 +55,7 @@ async fn wait_has(daemon: &mut Daemon, name: &str, topics: Option<&[&str]>) {
 
 /// Waits until the log says this. The file may be read once more, if it was found changed before the signal came.
 async fn wait_said(daemon: &Daemon, words: &[&str]) {
-    poll_until(&format!("the log has {words:?}"), SOON, async || {
+    poll_until(&format!("the log has {words:?}"), async || {
         let found = daemon.log_lines_with(words);
         (!found.is_empty())
             .then_some(())
@@ -181,7 +178,7 @@ async fn a_configuration_with_faults_changes_nothing_and_what_needs_a_restart_is
 
 /// Waits until all partitions of a topic are in this state, whoever owns them.
 async fn wait_all(daemon: &mut Daemon, topic: &str, partitions: usize, state: &str) {
-    poll_until(&format!("{topic} {state}"), SOON, async || {
+    poll_until(&format!("{topic} {state}"), async || {
         let shown = described(daemon).await;
         let of_topic = shown.iter().filter(|one| one["topic"] == topic);
         let states: Vec<&Value> = of_topic.map(|one| &one["state"]).collect();
@@ -193,7 +190,7 @@ async fn wait_all(daemon: &mut Daemon, topic: &str, partitions: usize, state: &s
 
 async fn wait_retention(cluster: &KafkaCluster, topic: &str, wanted: &str) {
     let of = ConfigOf::Topic(topic.to_owned());
-    poll_until("retention.ms is restored", SOON, async || {
+    poll_until("retention.ms is restored", async || {
         let found = cluster.describe_config(&of).await["retention.ms"].clone();
         (found == wanted).then_some(()).ok_or(found)
     })
@@ -217,7 +214,7 @@ async fn a_topic_that_is_excluded_later_is_stopped_and_belongs_to_others() {
     let mut sidecars = ["one", "other"].map(|name| Daemon::start(&member(&text, name, "")));
     for daemon in &mut sidecars {
         daemon
-            .wait_until("both take part", SOON, |status| {
+            .wait_until("both take part", |status| {
                 let members = status["group"]["members"].as_array();
                 members.is_some_and(|members| members.len() == 2)
             })
@@ -311,7 +308,7 @@ async fn sidecars_whose_files_differ_for_a_while_see_it_and_lose_nothing() {
     let mut one = Daemon::start(&named("one", &text));
     let mut other = Daemon::start(&named("other", &text));
     let wait_differs = async |daemon: &mut Daemon, members: f64, differ: f64| {
-        poll_until("the group is seen", SOON, async || {
+        poll_until("the group is seen", async || {
             let members = (
                 daemon.metric("truemirror_group_members", &[]).await,
                 members,

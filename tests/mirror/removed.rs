@@ -1,15 +1,11 @@
 //! Records that somebody else removes from a copy that is being mirrored. Must not restart anything.
 
-use std::time::Duration;
-
 use crate::support::daemon::{Daemon, config};
 use crate::support::kafka::{shared_pair, unique};
 use crate::support::poll_until;
 use crate::support::producer::records;
 use crate::support::status::{wait_failed, wait_mirrored};
 use crate::support::steps::{arrives, produce, trim};
-
-const SOON: Duration = Duration::from_secs(60);
 
 #[tokio::test(flavor = "multi_thread")]
 async fn records_that_others_remove_from_a_copy_are_missed_while_it_is_idle() {
@@ -21,20 +17,20 @@ async fn records_that_others_remove_from_a_copy_are_missed_while_it_is_idle() {
         let extra = format!("[mirror.policy]\non_divergence = \"{policy}\"");
         let (from, to) = (source.bootstrap(), destination.bootstrap());
         let mut daemon = Daemon::start(&config(&from, &to, &[&topic], &extra));
-        wait_mirrored(&mut daemon, &topic, 0, SOON).await;
+        wait_mirrored(&mut daemon, &topic, 0).await;
         trim(destination, &topic, 60).await;
         if policy == "recreate" {
             let done = "destination topic recreated";
-            poll_until(done, SOON, async || {
+            poll_until(done, async || {
                 let said = daemon.log_lines_with(&[&topic, done]);
                 (!said.is_empty()).then_some(()).ok_or_else(String::new)
             })
             .await;
-            wait_mirrored(&mut daemon, &topic, 0, SOON).await;
+            wait_mirrored(&mut daemon, &topic, 0).await;
             arrives(source, destination, &[&topic]).await;
             continue;
         }
         let words = ["starts at offset 60, the source at 0", "truemirror recover"];
-        wait_failed(&mut daemon, &topic, 0, &words, SOON).await;
+        wait_failed(&mut daemon, &topic, 0, &words).await;
     }
 }

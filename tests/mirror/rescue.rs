@@ -18,8 +18,6 @@ use crate::support::proxy::{Action, Rule};
 use crate::support::status::wait_mirrored;
 use crate::support::steps::{arrives, end_of, produce, wait_in};
 
-const SOON: Duration = Duration::from_secs(60);
-
 const PRODUCE: i16 = 0;
 
 /// The rescue topics of a topic.
@@ -90,7 +88,7 @@ async fn records_of_the_destination_survive_the_deletion_of_their_topic_and_a_cr
     produce(source, &topic, 1, &records(2, 50)).await;
     let mut daemon = recreating(source, destination, &topic, "");
     for index in 0..2 {
-        wait_mirrored(&mut daemon, &topic, index, SOON).await;
+        wait_mirrored(&mut daemon, &topic, index).await;
     }
     done(
         &mut daemon,
@@ -126,7 +124,7 @@ async fn records_of_the_destination_survive_the_deletion_of_their_topic_and_a_cr
         &["start", "--mirror", "test", "--topics", &topic],
     )
     .await;
-    let rescue_topic = poll_until("the first records are saved", SOON, async || {
+    let rescue_topic = poll_until("the first records are saved", async || {
         let names = rescue_topics(destination, &topic).await;
         let [name] = &names[..] else {
             return Err(format!("{names:?}"));
@@ -167,7 +165,7 @@ async fn there_is_no_rescue_topic_without_records_or_against_the_configuration()
         source.create_topic(&topic, 1, 1, &[]).await;
         produce(source, &topic, 0, &records(1, 20)).await;
         let mut daemon = recreating(source, destination, &topic, more);
-        wait_mirrored(&mut daemon, &topic, 0, SOON).await;
+        wait_mirrored(&mut daemon, &topic, 0).await;
         done(
             &mut daemon,
             &["stop", "--mirror", "test", "--topics", &topic, "--yes"],

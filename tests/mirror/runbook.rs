@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 use std::path::Path;
-use std::time::Duration;
 
 use crate::support::daemon::{Daemon, config};
 use crate::support::groups::{commit, wait_offset};
@@ -12,8 +11,6 @@ use crate::support::producer::records;
 use crate::support::status::wait_mirrored;
 use crate::support::steps::{arrives, end_of, produce, wait_in};
 use crate::support::{HANG, poll_until};
-
-const SOON: Duration = Duration::from_secs(90);
 
 /// The topic of the runbook, and a config of its own.
 const TOPIC: &str = "orders";
@@ -95,7 +92,7 @@ impl Shell<'_> {
 
     /// Runs a line until it prints what a person would wait for.
     async fn until(&self, daemon: &mut Daemon, line: &str, words: &str) {
-        poll_until(line, SOON, async || {
+        poll_until(line, async || {
             let printed = self.try_line(daemon, line).await?;
             printed.contains(words).then_some(()).ok_or(printed)
         })
@@ -148,7 +145,7 @@ async fn its_commands_move_fail_over_go_back_and_undo_what_is_held() {
     let level = [("RUST_LOG", "info,truemirror::mirror=debug")];
     let mut daemon = Daemon::start_with(&text, &level);
     std::os::unix::fs::symlink(daemon.config_file(), directory.join("truemirror.toml")).unwrap();
-    wait_mirrored(&mut daemon, TOPIC, 0, SOON).await;
+    wait_mirrored(&mut daemon, TOPIC, 0).await;
     wait_offset(destination, &group, TOPIC, 40).await;
 
     let moving = runbook.commands("Planned failover");
@@ -160,7 +157,7 @@ async fn its_commands_move_fail_over_go_back_and_undo_what_is_held() {
     shell.until(&mut daemon, offsets, &group).await;
     shell.try_line(&mut daemon, stop).await.unwrap();
     shell.until(&mut daemon, describe, "1 STOPPED").await;
-    poll_until("its configs are the source's", SOON, async || {
+    poll_until("its configs are the source's", async || {
         let found = own_retention(destination).await;
         (found.as_deref() == Some(RETENTION))
             .then_some(())
@@ -204,7 +201,7 @@ async fn its_commands_move_fail_over_go_back_and_undo_what_is_held() {
     other.kill();
     let recreating = text.replace("on_divergence = \"fail\"", "on_divergence = \"recreate\"");
     std::fs::write(daemon.config_file(), &recreating).unwrap();
-    poll_until("the changed file is in force", SOON, async || {
+    poll_until("the changed file is in force", async || {
         let said = daemon.log_lines_with(&["configuration reloaded"]);
         (!said.is_empty()).then_some(()).ok_or_else(String::new)
     })
@@ -244,7 +241,7 @@ async fn its_commands_move_fail_over_go_back_and_undo_what_is_held() {
     let of = ConfigOf::Topic(TOPIC.into());
     let like_source = source.describe_config(&of).await;
     // A broker hears of it a moment after the tool has its answer.
-    poll_until("its configs are the source's again", SOON, async || {
+    poll_until("its configs are the source's again", async || {
         let found = destination.describe_config(&of).await;
         let keys = [
             "retention.ms",
@@ -340,7 +337,7 @@ mod long {
             .spawn()
             .unwrap();
         let words = ["1 MIRRORING", "lag 0 records", "orders.diverged."];
-        poll_until(describe, SOON, async || prints(describe, &words).await).await;
+        poll_until(describe, async || prints(describe, &words).await).await;
         prints(verify, &["all equal"]).await.unwrap();
         arrives(new, old, &[TOPIC]).await;
         let rescued = rescue_topics(old, TOPIC).await;

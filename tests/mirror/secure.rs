@@ -31,8 +31,6 @@ use crate::support::status::{count, partitions, scaled};
 use crate::support::steps::{wait_mirroring, wait_shared};
 use crate::support::{HANG, poll_until, started_once};
 
-const SOON: Duration = Duration::from_secs(60);
-
 /// A cluster whose clients' listener has this protocol.
 pub(crate) async fn cluster(
     name: &str,
@@ -163,14 +161,14 @@ async fn plain_topics_arrive(source: &KafkaCluster, destination: &KafkaCluster, 
     daemon.kill();
     daemon.start_again();
     let (from, to) = (source.direct_bootstrap(), destination.direct_bootstrap());
-    wait_for_same_end(&from, &to, &[&topic], SOON).await;
+    wait_for_same_end(&from, &to, &[&topic]).await;
     let report = assert_equal(&from, &to, &[&topic], &CheckOptions::default()).await;
     assert!(report.records > 2 * 2 * 5 * each, "{report:?}");
     for partition in 0..PARTITIONS {
         assert_copied_batches(source, destination, &topic, partition).await;
     }
     assert_quiet(&daemon);
-    let status = daemon.terminate(SOON).await;
+    let status = daemon.terminate().await;
     assert_eq!(status.code(), Some(0), "{:#?}", daemon.log());
 }
 
@@ -267,7 +265,7 @@ mod long {
             );
             let mut daemon = Daemon::start(&patient);
             daemon
-                .wait_until("all are MIRRORING", SOON, |status| {
+                .wait_until("all are MIRRORING", |status| {
                     count(status, "MIRRORING") == 4
                 })
                 .await;
@@ -282,12 +280,12 @@ mod long {
             let now = connected_ports(daemon.pid().unwrap(), &brokers);
             assert!(now.is_superset(&ports), "{ports:?} are {now:?}");
             load.stop().await;
-            wait_for_same_end(&from, &to, &[&topic], SOON).await;
+            wait_for_same_end(&from, &to, &[&topic]).await;
             assert_equal(&from, &to, &[&topic], &CheckOptions::default()).await;
             assert_quiet(&daemon);
             let lost = daemon.log_lines_with(&["connection lost"]);
             assert!(lost.is_empty(), "{lost:#?}");
-            daemon.terminate(SOON).await;
+            daemon.terminate().await;
         }
         assert!(endpoint.given() >= 3, "{} tokens", endpoint.given());
     }
@@ -324,7 +322,7 @@ mod long {
             let producer =
                 Producer::new(&source.direct_bootstrap(), &ProducerOptions::default()).await;
             producer.produce(&topic, 0, &records(seed, 100)).await;
-            wait_for_same_end(&source.direct_bootstrap(), &to, &[&topic], SOON).await;
+            wait_for_same_end(&source.direct_bootstrap(), &to, &[&topic]).await;
         };
         produce(1).await;
         let expiry = async |daemon: &mut Daemon| {
@@ -340,7 +338,7 @@ mod long {
         source.start_again(1);
         source.wait_ready().await;
         produce(2).await;
-        poll_until("it is said what stays in use", SOON, async || {
+        poll_until("it is said what stays in use", async || {
             let kept = daemon.log_lines_with(&["WARN", "the old content stays in use"]);
             (kept.len() == 1)
                 .then_some(())
@@ -368,7 +366,7 @@ mod long {
             &CheckOptions::default(),
         )
         .await;
-        daemon.terminate(SOON).await;
+        daemon.terminate().await;
     }
 
     #[tokio::test(flavor = "multi_thread")]
@@ -392,14 +390,10 @@ mod long {
                 .matches("Failed authentication")
                 .count()
         };
-        poll_until(
-            "five logins were refused",
-            2 * SOON,
-            async || match refused() {
-                5.. => Ok(()),
-                few => Err(format!("{few}")),
-            },
-        )
+        poll_until("five logins were refused", async || match refused() {
+            5.. => Ok(()),
+            few => Err(format!("{few}")),
+        })
         .await;
         // 2 s or half of it, then twice that, and so on.
         assert!(
@@ -411,18 +405,17 @@ mod long {
         assert_eq!(said.len(), 1, "{said:#?}");
         std::fs::write(&secret, PASSWORD).unwrap();
         // With the wrong one it would not be tried again for 16 s at least; a round that looks for topics comes every 5 s.
-        let soon = Duration::from_secs(15);
-        poll_until("the right password lets it in", soon, async || {
+        poll_until("the right password lets it in", async || {
             let said = daemon.log_lines_with(&["INFO", "cluster answers again", "side=source"]);
             (!said.is_empty()).then_some(()).ok_or_else(String::new)
         })
         .await;
         daemon
-            .wait_until("all are MIRRORING", SOON, |status| {
+            .wait_until("all are MIRRORING", |status| {
                 count(status, "MIRRORING") == 8
             })
             .await;
-        daemon.terminate(SOON).await;
+        daemon.terminate().await;
     }
 }
 
@@ -575,7 +568,7 @@ async fn x04_each_wrong_set_up_says_which_side_which_broker_what_was_seen_and_wh
         }
         // At every level of the log: no secret is in any of it.
         let mut daemon = Daemon::start_with(&text, &[("RUST_LOG", "trace")]);
-        let line = poll_until(what, SOON, async || {
+        let line = poll_until(what, async || {
             daemon
                 .log_lines_with(&["WARN", "cluster cannot be reached"])
                 .first()
@@ -590,7 +583,7 @@ async fn x04_each_wrong_set_up_says_which_side_which_broker_what_was_seen_and_wh
             assert!(plain.contains(word), "{what}: {word:?} is not in\n{line}");
         }
         assert!(!printed.contains(PASSWORD) && daemon.log_lines_with(&[PASSWORD]).is_empty());
-        assert_eq!(daemon.terminate(SOON).await.code(), Some(0), "{what}");
+        assert_eq!(daemon.terminate().await.code(), Some(0), "{what}");
     }
 }
 
@@ -667,7 +660,7 @@ async fn sidecars_log_in_at_each_other_and_operators_do_what_their_roles_allow()
     };
     let (alice, olga) = (file("alice"), file("olga"));
     let describe = ["describe", "--mirror", "test"];
-    poll_until("both members answer", SOON, async || {
+    poll_until("both members answer", async || {
         let (code, words) = command(&mut one, &describe, &olga).await;
         assert_eq!(code, Some(0), "{words}");
         let both = words.contains("8 partitions: 8 MIRRORING") && !words.contains("not answer");
@@ -710,7 +703,7 @@ async fn sidecars_log_in_at_each_other_and_operators_do_what_their_roles_allow()
     for mut daemon in [one, other] {
         let shown = daemon.metrics().await.unwrap() + &daemon.status().await.unwrap().to_string();
         assert!(!shown.contains(PASSWORD));
-        daemon.terminate(SOON).await;
+        daemon.terminate().await;
         let said = daemon.log_lines_with(&[PASSWORD]);
         assert!(said.is_empty(), "{said:#?}");
         assert!(!daemon.log_lines_with(&["TRACE"]).is_empty());
@@ -768,7 +761,7 @@ async fn x05_no_password_token_or_key_password_is_said_anywhere() {
     };
     let (alice, wrong) = (file("alice", PASSWORD), file("alice", "guess"));
     let describe = ["describe", "--mirror", "test", "--json"];
-    let words = poll_until("both are MIRRORING", SOON, async || {
+    let words = poll_until("both are MIRRORING", async || {
         let (code, words) = command(&mut daemon, &describe, &alice).await;
         let done = code == Some(0) && words.matches("\"MIRRORING\"").count() >= 2;
         done.then_some(words.clone()).ok_or(words)
@@ -817,7 +810,7 @@ async fn x05_no_password_token_or_key_password_is_said_anywhere() {
         assert!(matches!(code, Some(1 | 78)), "{from}: {code:?}: {words}");
         said.push(words);
     }
-    daemon.terminate(SOON).await;
+    daemon.terminate().await;
     said.extend(daemon.log());
     assert!(said.iter().any(|line| line.contains("TRACE")));
     let leaks: Vec<_> = said
@@ -916,8 +909,8 @@ async fn x07_a_missing_right_stops_what_it_is_for_and_heals_when_it_is_granted()
         assert!(planned.contains(words), "{words} in {planned}");
     }
     let mut daemon = Daemon::start(&text);
-    wait_for_same_end(&source.direct_bootstrap(), &to, &[&all], SOON).await;
-    poll_until("the right to quotas is missed", SOON, async || {
+    wait_for_same_end(&source.direct_bootstrap(), &to, &[&all]).await;
+    poll_until("the right to quotas is missed", async || {
         let words = [
             "client quotas are not copied",
             "the source: DescribeClientQuotas",
@@ -936,15 +929,15 @@ async fn x07_a_missing_right_stops_what_it_is_for_and_heals_when_it_is_granted()
         (topic_errors.contains(topic) && topic_errors.contains(words)) || reasons.contains(words)
     };
     daemon
-        .wait_until("what is missing is said", SOON, |status| {
+        .wait_until("what is missing is said", |status| {
             said(status, &unread, "TOPIC_AUTHORIZATION_FAILED")
                 && said(status, &unknown, "TOPIC_AUTHORIZATION_FAILED")
         })
         .await;
     allow(&source, &unread, &[READ]).await;
     allow(&source, &unknown, &[DESCRIBE_CONFIGS]).await;
-    wait_for_same_end(&source.direct_bootstrap(), &to, &topics, SOON).await;
+    wait_for_same_end(&source.direct_bootstrap(), &to, &topics).await;
     let options = CheckOptions::default();
     assert_equal(&source.direct_bootstrap(), &to, &topics, &options).await;
-    daemon.terminate(SOON).await;
+    daemon.terminate().await;
 }

@@ -82,7 +82,7 @@ mod long {
             .produce(&topic, 0, &Vec::from_iter((0..12_000).map(record)))
             .await;
         let log = source.broker_log_dir(1).join(format!("{topic}-0"));
-        poll_until("the segments are remote", HANG, async || {
+        poll_until("the segments are remote", async || {
             let files = std::fs::read_dir(&log).unwrap().flatten();
             let local = files
                 .filter(|file| file.path().extension().is_some_and(|end| end == "log"))
@@ -99,7 +99,7 @@ mod long {
                 || partition(status, &topic, 0).is_some_and(|one| one["lag_records"] == 0)
         };
         daemon
-            .wait_until("the copy waits or is complete", HANG, has_asked)
+            .wait_until("the copy waits or is complete", has_asked)
             .await;
         // On a busy machine no read is in time, also for the checker.
         let patient = [("remote.fetch.max.wait.ms", Some("10000"))];
@@ -114,7 +114,7 @@ mod long {
         let topic = unique("throttled");
         source.create_topic(&topic, 1, 1, &[]).await;
         let mut daemon = start(source, destination, &[&topic]);
-        wait_mirrored(&mut daemon, &topic, 0, HANG).await;
+        wait_mirrored(&mut daemon, &topic, 0).await;
         let longest = Arc::new(AtomicI32::new(0));
         let seen = Arc::clone(&longest);
         let note = on_answer(move |answer: &mut ProduceResponse| {
@@ -230,7 +230,7 @@ mod long {
             &[&topic],
             &login,
         ));
-        wait_failed(&mut daemon, &topic, 0, &["grant ClusterAction"], HANG).await;
+        wait_failed(&mut daemon, &topic, 0, &["grant ClusterAction"]).await;
         let (_, printed) = check(&daemon.config_file(), &[]).await;
         assert!(printed.contains("--operation ClusterAction"), "{printed}");
         grant(CLUSTER_ACTION).await;
@@ -268,7 +268,7 @@ mod long {
             produce(source, &topic, 0, some).await;
         }
         let mut daemon = start(source, destination, &[&topic]);
-        wait_failed(&mut daemon, &topic, 0, &["too many keys"], HANG).await;
+        wait_failed(&mut daemon, &topic, 0, &["too many keys"]).await;
         assert_eq!(end_of(destination, &topic).await, KEYS as i64 + 1);
     }
 }

@@ -17,7 +17,6 @@ use crate::support::steps::{all_ends, all_flow, arrives, end, produce};
 use tokio::time::{Instant, sleep_until};
 
 const PARTITIONS: i32 = 12;
-const SOON: Duration = Duration::from_secs(60);
 /// The shortest that brokers allow by default (`group.min.session.timeout.ms`).
 const SESSION: Duration = Duration::from_secs(6);
 
@@ -39,7 +38,7 @@ async fn shares(daemon: &mut Daemon) -> Result<(usize, usize), String> {
 
 /// Waits until these sidecars have so many partitions, all of them MIRRORING.
 async fn wait_shared(sidecars: &mut [(&mut Daemon, usize)]) {
-    poll_until("the work is shared", SOON, async || {
+    poll_until("the work is shared", async || {
         let mut found = Vec::new();
         for (daemon, wanted) in sidecars.iter_mut() {
             found.push((shares(daemon).await?, *wanted));
@@ -66,7 +65,7 @@ async fn states(daemon: &mut Daemon) -> Vec<String> {
 }
 
 async fn wait_described(daemon: &mut Daemon, state: &str) {
-    poll_until(&format!("all {state}"), SOON, async || {
+    poll_until(&format!("all {state}"), async || {
         let states = states(daemon).await;
         let all = states.len() == PARTITIONS as usize && states.iter().all(|found| found == state);
         if all {
@@ -115,7 +114,7 @@ async fn two_share_the_work_take_over_from_each_other_and_answer_for_each_other(
     wait_shared(&mut [(&mut one, 6), (&mut other, 6)]).await;
 
     // A restart within the session: nothing goes to anybody else.
-    let ended = other.terminate(SOON).await;
+    let ended = other.terminate().await;
     assert_eq!(ended.code(), Some(0));
     other.start_again();
     let back = all_flow(destination, &topic).await;
@@ -125,7 +124,7 @@ async fn two_share_the_work_take_over_from_each_other_and_answer_for_each_other(
 
     load.stop().await;
     let (from, to) = (source.bootstrap(), destination.bootstrap());
-    wait_for_same_end(&from, &to, &[&topic], SOON).await;
+    wait_for_same_end(&from, &to, &[&topic]).await;
     assert_equal(&from, &to, &[&topic], &CheckOptions::default()).await;
     for daemon in [&one, &other] {
         let failed = daemon.log_lines_with(&["partition FAILED"]);
@@ -148,13 +147,13 @@ async fn a_sidecar_frozen_before_a_stop_and_continued_after_it_appends_nothing()
     wait_shared(&mut [(&mut other, 12)]).await;
     done(&mut other, &["stop", "--mirror", "test", "--all", "--yes"]).await;
     other
-        .wait_until("all STOPPED", SOON, |status| count(status, "STOPPED") == 12)
+        .wait_until("all STOPPED", |status| count(status, "STOPPED") == 12)
         .await;
     let stopped = all_ends(destination, &topic).await;
     signal(zombie.pid().unwrap(), "CONT");
     // It has had its chance once it knows that nothing is to be mirrored.
     zombie
-        .wait_until("the frozen one knows", SOON, |status| {
+        .wait_until("the frozen one knows", |status| {
             count(status, "MIRRORING") == 0 && count(status, "STOPPED") == partitions(status).len()
         })
         .await;
@@ -173,7 +172,7 @@ async fn a_sidecar_frozen_before_a_stop_and_continued_after_it_appends_nothing()
 
 /// Waits until each of them has said once per id that the state topic was deleted, and everybody has the states again.
 async fn wait_restored(sidecars: &mut [&mut Daemon], deletions: usize) {
-    poll_until("the states are written anew", SOON, async || {
+    poll_until("the states are written anew", async || {
         for daemon in sidecars.iter_mut() {
             let said = daemon.log_lines_with(&["ERROR", "state topic was deleted"]);
             assert!(said.len() <= deletions, "{said:#?}");
@@ -234,7 +233,7 @@ async fn a_state_topic_that_is_deleted_or_replaced_is_filled_by_those_who_know_w
 
     load.stop().await;
     let (from, to) = (source.bootstrap(), destination.bootstrap());
-    wait_for_same_end(&from, &to, &[&topic], SOON).await;
+    wait_for_same_end(&from, &to, &[&topic]).await;
     assert_equal(&from, &to, &[&topic], &CheckOptions::default()).await;
     for daemon in [&one, &other] {
         let failed = daemon.log_lines_with(&["partition FAILED"]);
@@ -248,9 +247,9 @@ async fn a_second_process_with_the_same_member_id_ends_and_the_first_goes_on() {
     let topic = unique("twins");
     source.create_topic(&topic, 1, 1, &[]).await;
     let mut first = sidecar(source, destination, &topic, "twin");
-    wait_mirrored(&mut first, &topic, 0, SOON).await;
+    wait_mirrored(&mut first, &topic, 0).await;
     let mut second = sidecar(source, destination, &topic, "twin");
-    let ended = second.wait_for_exit(SOON).await;
+    let ended = second.wait_for_exit().await;
     assert_ne!(ended.code(), Some(0));
     let words = ["group.member_id \"twin\"", "answers at"];
     let said = second.log_lines_with(&words);
@@ -260,7 +259,7 @@ async fn a_second_process_with_the_same_member_id_ends_and_the_first_goes_on() {
     // Its place is free as soon as it does not answer any more.
     first.kill();
     second.start_again();
-    wait_mirrored(&mut second, &topic, 0, SOON).await;
+    wait_mirrored(&mut second, &topic, 0).await;
 }
 
 /// For `tests/run full`: several sessions must end.
@@ -302,7 +301,7 @@ mod long {
         all_flow(destination, &topic).await;
         load.stop().await.assert_nothing_failed();
         let (from, to) = (source.bootstrap(), destination.bootstrap());
-        wait_for_same_end(&from, &to, &[&topic], SOON).await;
+        wait_for_same_end(&from, &to, &[&topic]).await;
         assert_equal(&from, &to, &[&topic], &CheckOptions::default()).await;
         for daemon in [&mut one, &mut other] {
             let failed = daemon.log_lines_with(&["partition FAILED"]);

@@ -1,7 +1,5 @@
 //! A source that answers without its records, or not at all.
 
-use std::time::Duration;
-
 use crate::support::daemon::{Daemon, config};
 use crate::support::kafka::unique;
 use crate::support::pairs::proxied_pair;
@@ -10,8 +8,6 @@ use crate::support::proxy::{Action, Mode, Rule};
 use crate::support::raw::{FETCH, on_fetch_answer};
 use crate::support::status::reason;
 use crate::support::steps::{arrives, end, produce, start};
-
-const SOON: Duration = Duration::from_secs(60);
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_answer_without_records_is_not_taken_for_a_hole() {
@@ -32,7 +28,7 @@ async fn an_answer_without_records_is_not_taken_for_a_hole() {
     source.proxy().add(emptied());
     let mut daemon = start(source, destination, &[&topic]);
     daemon
-        .wait_until("it is said what the source does not give", SOON, |status| {
+        .wait_until("it is said what the source does not give", |status| {
             reason(status, &topic, 0).contains("gives no batch from offset 0 on")
         })
         .await;
@@ -45,7 +41,7 @@ async fn an_answer_without_records_is_not_taken_for_a_hole() {
     source.proxy().add(emptied());
     daemon.start_again();
     daemon
-        .wait_until("both logs are not compared yet", SOON, |status| {
+        .wait_until("both logs are not compared yet", |status| {
             reason(status, &topic, 0).contains("cannot compare both logs yet")
         })
         .await;
@@ -75,7 +71,7 @@ async fn a_dead_source_is_noticed_before_the_next_listing() {
             status["mirrors"][0]["source"]["reachable"] == is_reachable
         };
         daemon
-            .wait_until("the status follows the source", SOON, is_shown)
+            .wait_until("the status follows the source", is_shown)
             .await;
     }
 }

@@ -42,8 +42,6 @@ use truemirror::kafka::connect::Address;
 use truemirror::kafka::peer::Peers;
 use truemirror::wire::mirror_rpc::ReadMirrorStatesPartitionResult;
 
-const SOON: Duration = Duration::from_secs(60);
-
 /// Api key of Metadata.
 const METADATA: i16 = 3;
 /// Api key of WriteTxnMarkers.
@@ -63,7 +61,7 @@ async fn looked_again(
     source.create_topic(&later, 1, 1, &[]).await;
     produce(source, &later, 0, &records(7, 3)).await;
     arrives(source, destination, &[&later]).await;
-    wait_mirrored(daemon, &later, 0, SOON).await;
+    wait_mirrored(daemon, &later, 0).await;
 }
 
 async fn topic_command(daemon: &mut Daemon, command: &str, topic: &str) {
@@ -97,7 +95,7 @@ pub(crate) async fn read_state(
     daemon: &mut Daemon,
     topic: &str,
 ) -> ReadMirrorStatesPartitionResult {
-    poll_until("the state is loaded", SOON, async || {
+    poll_until("the state is loaded", async || {
         let found = read_states(daemon, "test", topic, &[0]).await.remove(0);
         match found.error_code.0 {
             0 => Ok(found),
@@ -115,7 +113,7 @@ async fn s01_s02_records_of_later_versions_and_lone_tombstones_are_left_alone() 
     source.create_topic(&topic, 1, 1, &[]).await;
     produce(source, &topic, 0, &records(1, 10)).await;
     let mut daemon = start(source, destination, &[&topic]);
-    wait_mirrored(&mut daemon, &topic, 0, SOON).await;
+    wait_mirrored(&mut daemon, &topic, 0).await;
     topic_command(&mut daemon, "pause", &topic).await;
     wait_in(&mut daemon, &topic, 0, "PAUSED").await;
     end(&mut daemon).await;
@@ -147,7 +145,7 @@ async fn s01_s02_records_of_later_versions_and_lone_tombstones_are_left_alone() 
     let one = read_state(&mut daemon, &topic).await;
     assert_eq!(one.state, PartitionState::Paused.number(), "{one:?}");
     // The state partitions are loaded side by side, and each says what it skips, once more if it is loaded once more.
-    poll_until("every state partition is loaded", SOON, async || {
+    poll_until("every state partition is loaded", async || {
         let said = daemon.log_lines_with(&["WARN", "type 99"]);
         let says = |place: i32| {
             let place = format!("{state}-{place} ");
@@ -215,7 +213,7 @@ async fn s03_a_state_batch_larger_than_one_read_is_loaded() {
     assert!(largest > 5 << 20, "the batch is of {largest} bytes only");
     let text = config(&source.bootstrap(), &destination.bootstrap(), &[&topic], "");
     let mut daemon = Daemon::start(&text.replace("partitions = 4", "partitions = 1"));
-    wait_mirrored(&mut daemon, &topic, 0, SOON).await;
+    wait_mirrored(&mut daemon, &topic, 0).await;
     let indexes: Vec<i32> = (0..PARTITIONS).collect();
     let found = read_states(&mut daemon, "old", "many", &indexes).await;
     assert_eq!(found.len(), PARTITIONS as usize);
@@ -236,7 +234,7 @@ async fn s08_nothing_of_a_deleted_mirror_is_left_for_the_next_of_its_name() {
     }
     let state = state_topic(&[&old]);
     let mut daemon = start(source, destination, &[&old]);
-    wait_mirrored(&mut daemon, &old, 0, SOON).await;
+    wait_mirrored(&mut daemon, &old, 0).await;
     topic_command(&mut daemon, "stop", &old).await;
     wait_in(&mut daemon, &old, 0, "STOPPED").await;
     let stopped = read_state(&mut daemon, &old).await;
@@ -264,7 +262,7 @@ async fn s08_nothing_of_a_deleted_mirror_is_left_for_the_next_of_its_name() {
             Err(format!("{alive:#?} of {}", last.len()))
         }
     };
-    poll_until("all its keys are removed", SOON, removed).await;
+    poll_until("all its keys are removed", removed).await;
     end(&mut daemon).await;
     let at_once = [
         ("min.compaction.lag.ms", Some("0")),
@@ -279,8 +277,8 @@ async fn s08_nothing_of_a_deleted_mirror_is_left_for_the_next_of_its_name() {
         &format!("include = [{new:?}]"),
     );
     daemon.start_again();
-    wait_mirrored(&mut daemon, &new, 0, SOON).await;
-    poll_until("compaction has removed the old values", SOON, async || {
+    wait_mirrored(&mut daemon, &new, 0).await;
+    poll_until("compaction has removed the old values", async || {
         let lines = read_all(&destination.bootstrap(), &state, "read_committed").await;
         let left: Vec<_> = lines
             .iter()
@@ -295,7 +293,7 @@ async fn s08_nothing_of_a_deleted_mirror_is_left_for_the_next_of_its_name() {
     })
     .await;
     restart(&mut daemon).await;
-    wait_mirrored(&mut daemon, &new, 0, SOON).await;
+    wait_mirrored(&mut daemon, &new, 0).await;
     let forgotten = read_state(&mut daemon, &old).await;
     assert_eq!(forgotten.state, PartitionState::Unknown.number());
     assert_eq!(
@@ -319,7 +317,7 @@ async fn s06_a_state_topic_that_is_deleted_in_use_is_made_anew_from_memory() {
     }
     let mut daemon = start(source, destination, &[&moving, &paused]);
     for topic in [&moving, &paused] {
-        wait_mirrored(&mut daemon, topic, 0, SOON).await;
+        wait_mirrored(&mut daemon, topic, 0).await;
     }
     topic_command(&mut daemon, "pause", &paused).await;
     wait_in(&mut daemon, &paused, 0, "PAUSED").await;
@@ -331,7 +329,7 @@ async fn s06_a_state_topic_that_is_deleted_in_use_is_made_anew_from_memory() {
     destination.delete_topic(&state).await;
     produce(source, &moving, 0, &records(3, 5)).await;
     arrives(source, destination, &[&moving]).await;
-    poll_until("the states are in a topic again", SOON, async || {
+    poll_until("the states are in a topic again", async || {
         let found = destination.partitions(&state).await?;
         let led = found.len() == STATE_PARTITIONS as usize
             && found.values().all(|view| view.leader.is_some());
@@ -339,11 +337,9 @@ async fn s06_a_state_topic_that_is_deleted_in_use_is_made_anew_from_memory() {
     })
     .await;
     // All of it: what is wanted of topics may stand in another state partition than their states.
-    poll_until("ready", SOON, async || {
-        match daemon.get("/readyz").await? {
-            (200, _) => Ok(()),
-            (code, words) => Err(format!("{code}: {words}")),
-        }
+    poll_until("ready", async || match daemon.get("/readyz").await? {
+        (200, _) => Ok(()),
+        (code, words) => Err(format!("{code}: {words}")),
     })
     .await;
     for (topic, known) in [&moving, &paused].into_iter().zip(known) {
@@ -357,7 +353,7 @@ async fn s06_a_state_topic_that_is_deleted_in_use_is_made_anew_from_memory() {
     }
     arrives(source, destination, &[&moving]).await;
     restart(&mut daemon).await;
-    wait_mirrored(&mut daemon, &moving, 0, SOON).await;
+    wait_mirrored(&mut daemon, &moving, 0).await;
     wait_in(&mut daemon, &paused, 0, "PAUSED").await;
     assert_eq!(end_of(destination, &moving).await, 25);
     assert_eq!(end_of(destination, &paused).await, 10);
@@ -370,13 +366,13 @@ async fn s07_a_destination_that_was_made_anew_is_copied_from_the_beginning() {
     source.create_topic(&topic, 1, 1, &[]).await;
     produce(source, &topic, 0, &records(1, 100)).await;
     let mut daemon = start(source, destination, &[&topic]);
-    wait_mirrored(&mut daemon, &topic, 0, SOON).await;
+    wait_mirrored(&mut daemon, &topic, 0).await;
     end(&mut daemon).await;
     destination.delete_topic(&topic).await;
     destination.create_topic(&topic, 1, 1, &[]).await;
     produce(source, &topic, 0, &records(2, 10)).await;
     daemon.start_again();
-    wait_mirrored(&mut daemon, &topic, 0, SOON).await;
+    wait_mirrored(&mut daemon, &topic, 0).await;
     arrives(source, destination, &[&topic]).await;
     assert_eq!(end_of(destination, &topic).await, 110);
     let held = destination.describe_config(&ConfigOf::Topic(topic)).await;
@@ -395,14 +391,14 @@ async fn s09_s10_topics_deleted_or_made_anew_at_the_source_fail_for_good() {
     }
     let mut daemon = start(source, destination, &[&format!("{prefix}-.*")]);
     for topic in [&deleted, &anew] {
-        wait_mirrored(&mut daemon, topic, 0, SOON).await;
+        wait_mirrored(&mut daemon, topic, 0).await;
     }
     source.delete_topic(&deleted).await;
     source.delete_topic(&anew).await;
     source.create_topic(&anew, 1, 1, &[]).await;
     produce(source, &anew, 0, &records(2, 10)).await;
-    wait_failed(&mut daemon, &deleted, 0, &["deleted", "kept"], SOON).await;
-    let why = wait_failed(&mut daemon, &anew, 0, &[], SOON).await;
+    wait_failed(&mut daemon, &deleted, 0, &["deleted", "kept"]).await;
+    let why = wait_failed(&mut daemon, &anew, 0, &[]).await;
     // The new one may not have been there yet at the first look after the old one was gone.
     assert!(
         why.contains("topic id changed") || why.contains("was deleted"),
@@ -413,7 +409,7 @@ async fn s09_s10_topics_deleted_or_made_anew_at_the_source_fail_for_good() {
             restart(&mut daemon).await;
         }
         looked_again(source, destination, &mut daemon, &prefix).await;
-        poll_until("both are FAILED and not retried", SOON, async || {
+        poll_until("both are FAILED and not retried", async || {
             let shown = described(&mut daemon).await;
             let failed = |topic: &str| {
                 shown.iter().any(|one| {
@@ -462,7 +458,7 @@ async fn a_destination_topic_that_an_operator_has_deleted_or_replaced_is_left_to
     let mut daemon = start(source, destination, &[&format!("{prefix}-.*")]);
     for topic in [&gone, &theirs] {
         for index in 0..2 {
-            wait_mirrored(&mut daemon, topic, index, SOON).await;
+            wait_mirrored(&mut daemon, topic, index).await;
         }
         destination.delete_topic(topic).await;
     }
@@ -470,7 +466,7 @@ async fn a_destination_topic_that_an_operator_has_deleted_or_replaced_is_left_to
     destination.create_topic(&theirs, 1, 1, &own).await;
     for topic in [&gone, &theirs] {
         for index in 0..2 {
-            wait_failed(&mut daemon, topic, index, &["destination"], SOON).await;
+            wait_failed(&mut daemon, topic, index, &["destination"]).await;
         }
     }
     let untouched = async || {
@@ -487,7 +483,7 @@ async fn a_destination_topic_that_an_operator_has_deleted_or_replaced_is_left_to
     looked_again(source, destination, &mut daemon, &prefix).await;
     for topic in [&gone, &theirs] {
         for index in 0..2 {
-            wait_failed(&mut daemon, topic, index, &["destination"], SOON).await;
+            wait_failed(&mut daemon, topic, index, &["destination"]).await;
         }
     }
     untouched().await;
@@ -496,7 +492,7 @@ async fn a_destination_topic_that_an_operator_has_deleted_or_replaced_is_left_to
     destination.create_topic(&gone, 2, 1, &own).await;
     commit(source, &group, &[(&gone, 0, 5)], "").await;
     topic_command(&mut daemon, "stop", &gone).await;
-    poll_until("it is given back", SOON, async || {
+    poll_until("it is given back", async || {
         let said = daemon.log_lines_with(&["truemirror does not restore its configs", &gone]);
         (!said.is_empty()).then_some(()).ok_or_else(String::new)
     })
@@ -509,7 +505,7 @@ async fn a_destination_topic_that_an_operator_has_deleted_or_replaced_is_left_to
 
 /// Waits until a topic has the retention that it does not have while it is mirrored.
 async fn wait_given_back(cluster: &KafkaCluster, topic: &str) {
-    poll_until("its configs are its own", SOON, async || {
+    poll_until("its configs are its own", async || {
         let of = ConfigOf::Topic(topic.to_owned());
         let found = cluster.describe_config(&of).await;
         match found["retention.bytes"].as_str() {
@@ -530,7 +526,7 @@ async fn s17_another_cluster_under_the_sources_address_halts_the_mirror() {
     other.create_topic(&topic, 1, 1, &[]).await;
     produce(other, &topic, 0, &records(2, 80)).await;
     let mut daemon = start(source, destination, &[&topic]);
-    wait_mirrored(&mut daemon, &topic, 0, SOON).await;
+    wait_mirrored(&mut daemon, &topic, 0).await;
     let lead_to = |port| {
         source.proxy().set_upstream(1, port);
         source.proxy().cut_connections(None);
@@ -540,7 +536,7 @@ async fn s17_another_cluster_under_the_sources_address_halts_the_mirror() {
     // A running one knows its source: it waits until that is back.
     lead_to(other.client_port(1));
     daemon
-        .wait_until("it is said whose cluster answers", SOON, |status| {
+        .wait_until("it is said whose cluster answers", |status| {
             let source = &status["mirrors"][0]["source"];
             let words = source["last_error"].as_str().unwrap_or_default();
             source["reachable"] == false && words.contains(ours) && words.contains(theirs)
@@ -557,11 +553,11 @@ async fn s17_another_cluster_under_the_sources_address_halts_the_mirror() {
     // So does one that is started then: the state topic knows.
     lead_to(other.client_port(1));
     restart(&mut daemon).await;
-    wait_failed(&mut daemon, &topic, 0, &[ours, theirs], SOON).await;
+    wait_failed(&mut daemon, &topic, 0, &[ours, theirs]).await;
     let said = daemon.log_lines_with(&["ERROR", "mirror halted"]);
     assert_eq!(said.len(), 1, "{said:#?}");
     assert_eq!(end_of(destination, &topic).await, 55);
-    poll_until("it is written down", SOON, async || {
+    poll_until("it is written down", async || {
         let found = read_state(&mut daemon, &topic).await;
         let failed = found.state == PartitionState::Failed.number() && found.retry_attempt == -1;
         failed.then_some(()).ok_or_else(|| format!("{found:?}"))
@@ -601,22 +597,22 @@ async fn s18_s19_new_partitions_are_followed_and_a_wider_destination_is_left_unt
     }
     destination.create_topic(&wider, 5, 1, &[]).await;
     let mut daemon = start(source, destination, &[&format!("{prefix}-.*")]);
-    wait_failed(&mut daemon, &wider, 0, &["5 partitions", "has 3"], SOON).await;
+    wait_failed(&mut daemon, &wider, 0, &["5 partitions", "has 3"]).await;
     for partition in 0..3 {
-        wait_mirrored(&mut daemon, &grown, partition, SOON).await;
+        wait_mirrored(&mut daemon, &grown, partition).await;
     }
     grow(source, &grown, 6).await;
     for partition in 0..6 {
         produce(source, &grown, partition, &records(2, 10)).await;
     }
-    poll_until("six partitions at the destination", SOON, async || {
+    poll_until("six partitions at the destination", async || {
         let count = destination.partitions(&grown).await?.len();
         (count == 6).then_some(()).ok_or_else(|| count.to_string())
     })
     .await;
     arrives(source, destination, &[&grown]).await;
     for partition in 0..6 {
-        wait_mirrored(&mut daemon, &grown, partition, SOON).await;
+        wait_mirrored(&mut daemon, &grown, partition).await;
         let began = format!("partition={partition} ");
         let began = daemon.log_lines_with(&[" mirroring ", &grown, &began]);
         assert_eq!(began.len(), 1, "without a break: {began:#?}");
@@ -635,7 +631,7 @@ async fn new_partitions_are_followed_by_sidecars_that_do_not_coordinate_too() {
     let [mut one, mut other] = ["one", "other"].map(|name| Daemon::start(&member(&text, name, "")));
     for daemon in [&mut one, &mut other] {
         daemon
-            .wait_until("both take part", SOON, |status| {
+            .wait_until("both take part", |status| {
                 let members = status["group"]["members"].as_array();
                 members.is_some_and(|members| members.len() == 2)
             })
@@ -658,7 +654,7 @@ async fn a_stopped_topic_is_not_found_again() {
     source.create_topic(&topic, 1, 1, &[]).await;
     produce(source, &topic, 0, &records(1, 10)).await;
     let mut daemon = start(source, destination, &[&format!("{prefix}-.*")]);
-    wait_mirrored(&mut daemon, &topic, 0, SOON).await;
+    wait_mirrored(&mut daemon, &topic, 0).await;
     topic_command(&mut daemon, "stop", &topic).await;
     wait_in(&mut daemon, &topic, 0, "STOPPED").await;
     let stopped_at = end_of(destination, &topic).await;
@@ -689,7 +685,7 @@ async fn wait_attempt(
     fits: impl Fn(&str, i64) -> bool + Sync + Send,
     always: impl Fn(&str, i64) -> bool + Sync + Send,
 ) -> i64 {
-    poll_until("the attempt", SOON, async || {
+    poll_until("the attempt", async || {
         let shown = described(daemon).await;
         let Some((state, attempt)) = attempt_of(&shown, topic) else {
             return Err(format!("{shown:#?}"));
@@ -713,7 +709,7 @@ async fn s12_attempts_are_counted_over_restarts_until_they_are_used_up() {
     source.create_topic(&topic, 1, 1, &[]).await;
     produce(source, &topic, 0, &records(1, 10)).await;
     let mut daemon = start(source, destination, &[&format!("{prefix}-.*")]);
-    wait_mirrored(&mut daemon, &topic, 0, SOON).await;
+    wait_mirrored(&mut daemon, &topic, 0).await;
 
     let damage = async |text: &'static str| {
         let flip = on_records_with(text.into(), u64::MAX, move |answer| {
@@ -729,7 +725,7 @@ async fn s12_attempts_are_counted_over_restarts_until_they_are_used_up() {
     damage("spoilt for now").await;
     let failed_twice = |state: &str, attempt| state == "FAILED" && attempt >= 2;
     let before = wait_attempt(&mut daemon, &topic, failed_twice, |_, _| true).await;
-    poll_until("the attempts are written down", SOON, async || {
+    poll_until("the attempts are written down", async || {
         let found = read_state(&mut daemon, &topic).await;
         (i64::from(found.retry_attempt) >= before)
             .then_some(())
@@ -744,7 +740,7 @@ async fn s12_attempts_are_counted_over_restarts_until_they_are_used_up() {
     arrives(source, destination, &[&topic]).await;
     let well = |state: &str, attempt| state == "MIRRORING" && attempt == 0;
     wait_attempt(&mut daemon, &topic, well, |_, _| true).await;
-    poll_until("0 is written down", SOON, async || {
+    poll_until("0 is written down", async || {
         let found = read_state(&mut daemon, &topic).await;
         let right = found.retry_attempt == 0 && found.state == PartitionState::Mirroring.number();
         right.then_some(()).ok_or_else(|| format!("{found:?}"))
@@ -754,7 +750,7 @@ async fn s12_attempts_are_counted_over_restarts_until_they_are_used_up() {
     end(&mut daemon).await;
     reconfigure(&daemon, "max = \"1s\"", "max = \"1s\"\nmax_attempts = 2");
     daemon.start_again();
-    wait_mirrored(&mut daemon, &topic, 0, SOON).await;
+    wait_mirrored(&mut daemon, &topic, 0).await;
     damage("spoilt once more").await;
     let used_up = |state: &str, attempt| state == "FAILED" && attempt == -1;
     wait_attempt(&mut daemon, &topic, used_up, |_, _| true).await;
@@ -820,7 +816,7 @@ async fn p09_null_where_a_list_belongs_is_an_error_of_that_call_only() {
         let daemon =
             daemon.get_or_insert_with(|| start(source, destination, &[&format!("{prefix}-.*")]));
         let before = proxy.applied();
-        poll_until("an answer with null", SOON, async || {
+        poll_until("an answer with null", async || {
             let met = proxy.applied() > before;
             met.then_some(()).ok_or_else(|| "not yet".into())
         })
@@ -832,7 +828,7 @@ async fn p09_null_where_a_list_belongs_is_an_error_of_that_call_only() {
         let mirrors = is_in(&status, &topic, 0, "MIRRORING");
         assert!(!mirrors, "nothing was needed of it");
         proxy.clear();
-        wait_mirrored(daemon, &topic, 0, SOON).await;
+        wait_mirrored(daemon, &topic, 0).await;
         arrives(source, destination, &[&topic]).await;
     }
     let mut daemon = daemon.unwrap();
@@ -900,7 +896,7 @@ async fn next_producer_id(cluster: &KafkaCluster) -> i64 {
         .with_transactional_id(None)
         .with_transaction_timeout_ms(60_000);
     // A broker that has just started has to fetch a block of ids first.
-    poll_until("a producer id", SOON, async || {
+    poll_until("a producer id", async || {
         let answer = cluster.admin(4, &request).await;
         match answer.error_code {
             0 => Ok(answer.producer_id.0),
@@ -933,7 +929,7 @@ async fn d11_producers_of_the_destination_may_have_the_ids_of_the_sources() {
     arrives(source, destination, &[&topic]).await;
     stop_and_time(&mut daemon, &topic, 2).await;
     for (partition, id) in (0..).zip(&ids) {
-        poll_until("the same id at the destination", SOON, async || {
+        poll_until("the same id at the destination", async || {
             let found = next_producer_id(destination).await;
             // Beyond it, a test beside this one has got it.
             (found >= *id)
@@ -981,7 +977,7 @@ mod long {
         let gone = Instant::now();
         source.proxy().set_mode_of_all(Mode::Refuse);
         daemon
-            .wait_until("it is noticed", SOON, |status| {
+            .wait_until("it is noticed", |status| {
                 status["mirrors"][0]["source"]["reachable"] == false
             })
             .await;
@@ -999,7 +995,7 @@ mod long {
         }
         let back = Instant::now();
         source.proxy().set_mode_of_all(Mode::Pass);
-        poll_until("all flow", SOON, async || {
+        poll_until("all flow", async || {
             for (topic, before) in names.iter().zip(&before) {
                 let now = all_ends(destination, topic).await;
                 let still: Vec<_> = before.iter().filter(|(p, end)| now[p] <= **end).collect();
@@ -1039,7 +1035,7 @@ mod long {
         source.create_topic(&topic, 1, 1, &[]).await;
         produce(source, &topic, 0, &records(1, 10)).await;
         let mut daemon = start(source, &destination, &[&topic]);
-        wait_mirrored(&mut daemon, &topic, 0, SOON).await;
+        wait_mirrored(&mut daemon, &topic, 0).await;
         // Kafka's codes: cluster 4, literal 3, deny 2; Alter 7, ClusterAction 9: either of them allows markers.
         let denied = [7, 9].map(|operation| {
             AclCreation::default()
@@ -1065,7 +1061,7 @@ mod long {
             .with_host_filter(None)
             .with_operation(1)
             .with_permission_type(1);
-        poll_until("the broker knows the rules", SOON, async || {
+        poll_until("the broker knows the rules", async || {
             let answer = destination.admin(3, &rules).await;
             // Where there are rules, nobody may do what none of them allows: not even (31) look at them.
             let known = answer.error_code == 31 || !answer.resources.is_empty();

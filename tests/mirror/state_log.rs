@@ -1,7 +1,5 @@
 //! A state topic that has lost its beginning, has transactions of other programs, or cannot be read or written.
 
-use std::time::Duration;
-
 use tokio::time::Instant;
 use truemirror::domain::state::DesiredState;
 use truemirror::domain::state_log::{StateKey, StateValue, TopicValue};
@@ -17,8 +15,6 @@ use crate::support::proxy::{Action, Rule};
 use crate::support::raw::{FETCH, on_fetch_answer};
 use crate::support::status::{is_in, wait_mirrored};
 use crate::support::steps::{produce, start, trim, wait_in};
-
-const SOON: Duration = Duration::from_secs(60);
 
 #[tokio::test]
 async fn a_state_topic_is_read_from_where_it_begins_and_without_what_was_aborted() {
@@ -55,7 +51,7 @@ async fn a_state_topic_is_read_from_where_it_begins_and_without_what_was_aborted
 
     let text = config(&source.bootstrap(), &destination.bootstrap(), &[&topic], "");
     let mut daemon = Daemon::start(&text.replace("partitions = 4", "partitions = 1"));
-    wait_mirrored(&mut daemon, &topic, 0, SOON).await;
+    wait_mirrored(&mut daemon, &topic, 0).await;
     assert_eq!(daemon.get("/readyz").await.unwrap().0, 200);
 }
 
@@ -82,7 +78,7 @@ async fn a_refused_fetch_of_the_state_topic_is_repeated_after_a_pause() {
     proxy.reset_counts();
     let begun = Instant::now();
     let _daemon = start(turn.source, turn.destination, &[&topic]);
-    let fetches = poll_until("ten fetches", SOON, async || {
+    let fetches = poll_until("ten fetches", async || {
         let fetches = proxy.requests(FETCH);
         (fetches >= 10).then_some(fetches).ok_or_else(String::new)
     })
@@ -98,7 +94,7 @@ async fn an_order_is_neither_confirmed_nor_followed_before_its_record_is_written
     let topic = unique("unwritable-state");
     source.create_topic(&topic, 1, 1, &[]).await;
     let mut daemon = start(source, destination, &[&topic]);
-    wait_mirrored(&mut daemon, &topic, 0, SOON).await;
+    wait_mirrored(&mut daemon, &topic, 0).await;
     let state = ConfigOf::Topic(state_topic(&[&topic]));
     let limit = |bytes| [("max.message.bytes", bytes)];
     // A broker shows a config before its logs have it. When it shows the second change, it has applied the first.
@@ -106,7 +102,7 @@ async fn an_order_is_neither_confirmed_nor_followed_before_its_record_is_written
         destination.alter_config(&state, &limit(Some(bytes))).await;
     }
     let pause = ["pause", "--mirror", "test", "--topics", &topic];
-    poll_until("the broker refuses the record", SOON, async || {
+    poll_until("the broker refuses the record", async || {
         let output = operate(&mut daemon, &[&pause[..], &["--timeout", "2s"]].concat()).await;
         assert_eq!(output.status.code(), Some(1), "{output:?}");
         let mut refusals = daemon.log_lines_with(&["the outcome of a state change is unknown"]);

@@ -1,7 +1,6 @@
 //! States of mirrored partitions on real Kafka: operators' commands, what survives a restart, and what stands in the state topic.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 use crate::state_cases::read_state;
 use crate::state_records::{STATE_PARTITIONS, state_record};
@@ -26,8 +25,6 @@ use truemirror::domain::route::of_mirror;
 use truemirror::domain::state::PartitionState;
 use truemirror::domain::state_log::{MirrorValue, StateKey, StateValue};
 
-const SOON: Duration = Duration::from_secs(60);
-
 #[tokio::test(flavor = "multi_thread")]
 async fn s13_a_paused_topic_stands_still_over_restarts_until_it_is_resumed() {
     let (source, destination) = shared_pair().await;
@@ -38,7 +35,7 @@ async fn s13_a_paused_topic_stands_still_over_restarts_until_it_is_resumed() {
     }
     let mut daemon = start(source, destination, &[&paused, &other]);
     for topic in [&paused, &other] {
-        wait_mirrored(&mut daemon, topic, 0, SOON).await;
+        wait_mirrored(&mut daemon, topic, 0).await;
     }
     let said = done(
         &mut daemon,
@@ -77,7 +74,7 @@ async fn s13_a_paused_topic_stands_still_over_restarts_until_it_is_resumed() {
     }
     wait_in(&mut daemon, &paused, 0, "PAUSED").await;
     let (from, to) = (source.bootstrap(), destination.bootstrap());
-    wait_for_same_end(&from, &to, &[&other], SOON).await;
+    wait_for_same_end(&from, &to, &[&other]).await;
     assert_eq!(end_of(destination, &paused).await, 100);
     let shown = done(&mut daemon, &["describe", "--mirror", "test", "--json"]).await;
     let shown: Value = serde_json::from_str(&shown).unwrap();
@@ -89,7 +86,7 @@ async fn s13_a_paused_topic_stands_still_over_restarts_until_it_is_resumed() {
         &["resume", "--mirror", "test", "--topics", &paused],
     )
     .await;
-    wait_for_same_end(&from, &to, &[&paused], SOON).await;
+    wait_for_same_end(&from, &to, &[&paused]).await;
     wait_in(&mut daemon, &paused, 0, "MIRRORING").await;
     assert_equal(&from, &to, &[&paused, &other], &CheckOptions::default()).await;
     assert_eq!(
@@ -112,13 +109,13 @@ async fn a_stopped_topic_has_everything_is_writable_and_has_its_own_configs_back
     let patient = "[mirror.fetch]\nmax_wait = \"5s\"\n";
     let (from, to) = (source.bootstrap(), destination.bootstrap());
     let mut daemon = Daemon::start(&config(&from, &to, &[&topic], patient));
-    wait_mirrored(&mut daemon, &topic, 0, SOON).await;
+    wait_mirrored(&mut daemon, &topic, 0).await;
     let held = destination
         .describe_config(&ConfigOf::Topic(topic.clone()))
         .await;
     assert_eq!(held["retention.ms"], "-1");
     let load = Load::start(&source.bootstrap(), 500, &[(topic.clone(), 0)]);
-    poll_until("records flow", SOON, async || match load.delivered() {
+    poll_until("records flow", async || match load.delivered() {
         0 => Err("none".into()),
         _ => Ok(()),
     })
@@ -165,7 +162,7 @@ async fn a_stopped_topic_has_everything_is_writable_and_has_its_own_configs_back
         .describe_config(&ConfigOf::Topic(ordinary))
         .await;
     assert!(own.iter().all(|(key, value)| wanted[*key] == *value));
-    poll_until("its configs are its own", SOON, async || {
+    poll_until("its configs are its own", async || {
         let found = destination
             .describe_config(&ConfigOf::Topic(topic.clone()))
             .await;
@@ -190,7 +187,7 @@ async fn a_stopped_topic_has_everything_is_writable_and_has_its_own_configs_back
 /// Waits until it is written down, and read back, that partition 0 is FAILED for good, with a later state epoch than this: which
 /// it is. A command that comes before finds nothing to recover.
 pub(crate) async fn failed_after(daemon: &mut Daemon, topic: &str, state_epoch: i32) -> i32 {
-    poll_until("it is written down", SOON, async || {
+    poll_until("it is written down", async || {
         let found = read_state(daemon, topic).await;
         let failed = found.state == PartitionState::Failed.number() && found.retry_attempt == -1;
         let shown = described(daemon).await;
@@ -210,10 +207,10 @@ async fn a_failure_and_its_reason_survive_a_restart_and_recover_brings_the_parti
     source.create_topic(&topic, 1, 1, &[]).await;
     produce(source, &topic, 0, &records(1, 10)).await;
     let mut daemon = start(source, destination, &[&topic]);
-    wait_mirrored(&mut daemon, &topic, 0, SOON).await;
+    wait_mirrored(&mut daemon, &topic, 0).await;
     produce(destination, &topic, 0, &records(9, 1)).await;
     produce(source, &topic, 0, &records(2, 10)).await;
-    let why = wait_failed(&mut daemon, &topic, 0, &["another writer"], SOON).await;
+    let why = wait_failed(&mut daemon, &topic, 0, &["another writer"]).await;
     let written = failed_after(&mut daemon, &topic, 0).await;
     restart(&mut daemon).await;
     let status = wait_in(&mut daemon, &topic, 0, "FAILED").await;
@@ -226,17 +223,17 @@ async fn a_failure_and_its_reason_survive_a_restart_and_recover_brings_the_parti
         &["recover", "--mirror", "test", "--topics", &topic],
     )
     .await;
-    wait_failed(&mut daemon, &topic, 0, &["offset 10"], SOON).await;
+    wait_failed(&mut daemon, &topic, 0, &["offset 10"]).await;
     let written = failed_after(&mut daemon, &topic, written).await;
     destination.delete_topic(&topic).await;
-    wait_failed(&mut daemon, &topic, 0, &["was deleted"], SOON).await;
+    wait_failed(&mut daemon, &topic, 0, &["was deleted"]).await;
     failed_after(&mut daemon, &topic, written).await;
     done(
         &mut daemon,
         &["recover", "--mirror", "test", "--topics", &topic],
     )
     .await;
-    wait_mirrored(&mut daemon, &topic, 0, SOON).await;
+    wait_mirrored(&mut daemon, &topic, 0).await;
     let (from, to) = (source.bootstrap(), destination.bootstrap());
     assert_equal(&from, &to, &[&topic], &CheckOptions::default()).await;
 }
@@ -248,7 +245,7 @@ async fn a_mirror_is_deleted_only_when_all_is_stopped_and_nothing_is_left_of_it(
     source.create_topic(&topic, 1, 1, &[]).await;
     produce(source, &topic, 0, &records(1, 10)).await;
     let mut daemon = start(source, destination, &[&topic]);
-    wait_mirrored(&mut daemon, &topic, 0, SOON).await;
+    wait_mirrored(&mut daemon, &topic, 0).await;
     let delete = ["delete", "--mirror", "test"];
     refused(&mut daemon, &delete, "CLUSTER_MIRROR_NOT_EMPTY").await;
     refused(
@@ -264,7 +261,7 @@ async fn a_mirror_is_deleted_only_when_all_is_stopped_and_nothing_is_left_of_it(
     let start = ["start", "--mirror", "test", "--topics", &topic];
     refused(&mut daemon, &start, "restart its processes").await;
     let state = state_topic(&[&topic]);
-    poll_until("only the stopped topic is left", SOON, async || {
+    poll_until("only the stopped topic is left", async || {
         let lines = read_all(&destination.bootstrap(), &state, "read_committed").await;
         // The last record of a key counts.
         let mut last: BTreeMap<String, (i64, bool)> = BTreeMap::new();
@@ -288,7 +285,7 @@ async fn a_mirror_is_deleted_only_when_all_is_stopped_and_nothing_is_left_of_it(
         }
     })
     .await;
-    poll_until("the list leaves the mirror out", SOON, async || {
+    poll_until("the list leaves the mirror out", async || {
         let listed = done(&mut daemon, &["list"]).await;
         (listed == "No mirrors found\n").then_some(()).ok_or(listed)
     })
@@ -323,15 +320,13 @@ async fn restart_without_its_mirror(daemon: &mut Daemon, destination: &KafkaClus
     reconfigure(daemon, &theirs, nothing);
     reconfigure(daemon, "[group]\nid = \"", "[group]\nid = \"later-");
     daemon.start_again();
-    poll_until("ready", SOON, async || {
-        match daemon.get("/readyz").await? {
-            (200, _) => Ok(()),
-            (code, words) => Err(format!("{code}: {words}")),
-        }
+    poll_until("ready", async || match daemon.get("/readyz").await? {
+        (200, _) => Ok(()),
+        (code, words) => Err(format!("{code}: {words}")),
     })
     .await;
     daemon
-        .wait_until("it is deleted to the end", SOON, |status| {
+        .wait_until("it is deleted to the end", |status| {
             // Null while nothing is remembered, false once it has begun anew.
             status["mirrors"][0]["deleting"] != true
         })
@@ -347,7 +342,7 @@ async fn a_topic_that_is_used_for_something_else_is_not_taken_for_the_state_topi
     let others = [("cleanup.policy", "delete")];
     destination.create_topic(&state, 4, 1, &others).await;
     let mut daemon = start(source, destination, &[&topic]);
-    poll_until("it is said", SOON, async || {
+    poll_until("it is said", async || {
         let said =
             daemon.log_lines_with(&["ERROR", "cleanup.policy=delete", "cleanup.policy=compact"]);
         (said.len() == 1)
@@ -370,12 +365,12 @@ async fn s15_mirrors_in_a_circle_are_refused_and_the_first_goes_on() {
     source.create_topic(&topic, 1, 1, &[]).await;
     produce(source, &topic, 0, &records(1, 20)).await;
     let mut first = start(source, destination, &[&topic]);
-    wait_mirrored(&mut first, &topic, 0, SOON).await;
+    wait_mirrored(&mut first, &topic, 0).await;
     let mut second = start(destination, source, &[&topic]);
-    wait_failed(&mut second, &topic, 0, &["mirror loop", "test"], SOON).await;
+    wait_failed(&mut second, &topic, 0, &["mirror loop", "test"]).await;
     produce(source, &topic, 0, &records(2, 20)).await;
     let (from, to) = (source.bootstrap(), destination.bootstrap());
-    wait_for_same_end(&from, &to, &[&topic], SOON).await;
+    wait_for_same_end(&from, &to, &[&topic]).await;
     assert_eq!(end_of(source, &topic).await, 40);
     wait_in(&mut first, &topic, 0, "MIRRORING").await;
     assert_equal(&from, &to, &[&topic], &CheckOptions::default()).await;
@@ -396,7 +391,7 @@ async fn a_topic_that_two_mirrors_want_is_had_by_one() {
     let mut daemon = Daemon::start(&twice);
     // Whichever looks at its source first has it.
     let status = daemon
-        .wait_until("one has it and the other is refused", SOON, |status| {
+        .wait_until("one has it and the other is refused", |status| {
             (0..2).any(|has| {
                 let (has, other) = (&status["mirrors"][has], &status["mirrors"][1 - has]);
                 let refused = format!(
@@ -412,7 +407,7 @@ async fn a_topic_that_two_mirrors_want_is_had_by_one() {
     let mut mirrors = status["mirrors"].as_array().unwrap().iter();
     let other = mirrors.find(|mirror| !mirror["topic_errors"].as_array().unwrap().is_empty());
     let other = other.unwrap()["name"].as_str().unwrap();
-    poll_until("it can be forgotten at once", SOON, async || {
+    poll_until("it can be forgotten at once", async || {
         let output = operate(&mut daemon, &["delete", "--mirror", other, "--dry-run"]).await;
         let success = output.status.success();
         success.then_some(()).ok_or_else(|| format!("{output:?}"))
@@ -420,7 +415,7 @@ async fn a_topic_that_two_mirrors_want_is_had_by_one() {
     .await;
     produce(source, &topic, 0, &records(2, 20)).await;
     let (from, to) = (source.bootstrap(), destination.bootstrap());
-    wait_for_same_end(&from, &to, &[&topic], SOON).await;
+    wait_for_same_end(&from, &to, &[&topic]).await;
     assert_equal(&from, &to, &[&topic], &CheckOptions::default()).await;
     // One that comes later does not get it, whatever its name.
     let later = mirror.replace("\"test\"", "\"best\"");
@@ -444,7 +439,7 @@ async fn a_start_may_come_before_the_first_sight_of_a_new_source_topic() {
     let policy = "[mirror.policy]\non_divergence = \"recreate\"\nrescue = false";
     let (from, to) = (source.bootstrap(), destination.direct_bootstrap());
     let mut daemon = Daemon::start(&config(&from, &to, &[&topic], policy));
-    wait_mirrored(&mut daemon, &topic, 0, SOON).await;
+    wait_mirrored(&mut daemon, &topic, 0).await;
     done(&mut daemon, &["stop", "--mirror", "test", "--all", "--yes"]).await;
     wait_config(destination, &topic, "retention.ms", "86400000").await;
 
@@ -459,6 +454,6 @@ async fn a_start_may_come_before_the_first_sight_of_a_new_source_topic() {
     .await;
     wait_in(&mut daemon, &topic, 0, "LOG_TRUNCATION").await;
     source.proxy().set_mode_of_all(Mode::Pass);
-    wait_mirrored(&mut daemon, &topic, 0, SOON).await;
+    wait_mirrored(&mut daemon, &topic, 0).await;
     arrives(source, destination, &[&topic]).await;
 }

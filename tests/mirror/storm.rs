@@ -23,7 +23,6 @@ use tokio::time::{Instant, sleep};
 
 /// Each has a third of the topics.
 const MIRRORS: [&str; 3] = ["test", "second", "third"];
-const CALM: Duration = Duration::from_secs(120);
 
 /// The topics of one mirror.
 fn topics_of<'t>(topics: &[&'t str], mirror: usize) -> Vec<&'t str> {
@@ -59,7 +58,7 @@ fn share(status: &Value) -> (usize, usize) {
 /// Waits until every partition is MIRRORING at exactly one sidecar.
 async fn calm(sidecars: &mut [Daemon], all: usize) -> Duration {
     let since = Instant::now();
-    poll_until("all partitions are MIRRORING", CALM, async || {
+    poll_until("all partitions are MIRRORING", async || {
         let mut found = Vec::new();
         for daemon in sidecars.iter_mut() {
             let status = daemon.status().await?;
@@ -161,7 +160,7 @@ mod long {
         eprintln!("all MIRRORING {calm_after:?} after the storm");
         load.stop().await;
         let (from, to) = (source.direct_bootstrap(), destination.direct_bootstrap());
-        wait_for_same_end(&from, &to, &names, CALM).await;
+        wait_for_same_end(&from, &to, &names).await;
         assert_equal(&from, &to, &names, &CheckOptions::default()).await;
         for daemon in &sidecars {
             let failed = daemon.log_lines_with(&["partition FAILED"]);

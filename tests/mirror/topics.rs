@@ -793,7 +793,7 @@ async fn missing_permissions_are_named_with_the_command_that_grants_them() {
         .with_resource_name_filter(None)
         .with_principal_filter(None)
         .with_host_filter(None);
-    poll_until("the last rule is in force", HANG, async || {
+    poll_until("the last rule is in force", async || {
         let answer = destination.admin(3, &rules).await;
         // CLUSTER_AUTHORIZATION_FAILED.
         (answer.error_code == 31)

@@ -94,7 +94,7 @@ async fn write(cluster: &KafkaCluster, topic: &str, records: &[TestRecord]) -> V
 /// Waits until a read_committed consumer is shown everything below `end`.
 async fn wait_for_end(cluster: &KafkaCluster, topic: &str, end: i64) {
     let bootstrap = cluster.bootstrap();
-    poll_until("the end of the transaction", HANG, async || {
+    poll_until("the end of the transaction", async || {
         let ends = ends(&bootstrap, topic, "read_committed").await;
         let found = ends[&0].1;
         (found == end)
@@ -430,7 +430,7 @@ async fn the_reader_shows_what_a_consumer_is_shown() {
     }
     write(source, &topic, &some(1)).await;
     // The last marker follows the answer to the abort.
-    poll_until("all is decided", HANG, async || {
+    poll_until("all is decided", async || {
         let stable = ends(&bootstrap, &topic, "read_committed").await[&0].1;
         let end = ends(&bootstrap, &topic, "read_uncommitted").await[&0].1;
         (stable == end)

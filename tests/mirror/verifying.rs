@@ -1,7 +1,5 @@
 //! Copies that are compared with their source while they are mirrored. Must not compare anything itself but the end.
 
-use std::time::Duration;
-
 use crate::state_cases::proxied_pair;
 use crate::support::daemon::{Daemon, config, verified};
 use crate::support::kafka::unique;
@@ -12,8 +10,6 @@ use crate::support::proxy::{Action, Rule};
 use crate::support::raw::{FETCH, on_records_with, position};
 use crate::support::status::{partition, wait_failed, wait_mirrored};
 use crate::support::steps::{arrives, end, produce};
-
-const SOON: Duration = Duration::from_secs(60);
 
 /// Changes a letter of a record, and the checksum of its batch.
 fn alter(mut batches: &mut [u8], text: &[u8]) {
@@ -41,7 +37,7 @@ async fn a_copied_record_that_is_another_than_the_sources_is_found() {
     let (from, to) = (source.bootstrap(), destination.bootstrap());
     let mut daemon = Daemon::start(&verified(&config(&from, &to, &[&topic], "")));
     daemon
-        .wait_until("all is compared", SOON, |status| {
+        .wait_until("all is compared", |status| {
             partition(status, &topic, 0).is_some_and(|found| found["verified_offset"] == 2_500)
         })
         .await;
@@ -64,24 +60,24 @@ async fn a_copied_record_that_is_another_than_the_sources_is_found() {
     let record = TestRecord::new("key", "as it was written");
     produce(source, &topic, 0, &[record]).await;
     daemon.start_again();
-    wait_mirrored(&mut daemon, &topic, 0, SOON).await;
+    wait_mirrored(&mut daemon, &topic, 0).await;
     source.proxy().clear();
     let words = ["not equal to the source at offset 2500", "value", "recover"];
-    let why = wait_failed(&mut daemon, &topic, 0, &words, SOON).await;
+    let why = wait_failed(&mut daemon, &topic, 0, &words).await;
 
     // Nothing has changed: it is found again.
     let recover = ["recover", "--mirror", "test", "--topics", &topic];
     done(&mut daemon, &recover).await;
-    assert_eq!(wait_failed(&mut daemon, &topic, 0, &words, SOON).await, why);
+    assert_eq!(wait_failed(&mut daemon, &topic, 0, &words,).await, why);
     // The status may still show the first failure. A deletion before the second one would count as recovered.
-    poll_until("the second failure", SOON, async || {
+    poll_until("the second failure", async || {
         let failures = daemon.log_lines_with(&["partition FAILED"]).len();
         (failures > 1).then_some(()).ok_or_else(String::new)
     })
     .await;
     destination.delete_topic(&topic).await;
-    wait_failed(&mut daemon, &topic, 0, &["was deleted"], SOON).await;
+    wait_failed(&mut daemon, &topic, 0, &["was deleted"]).await;
     done(&mut daemon, &recover).await;
-    wait_mirrored(&mut daemon, &topic, 0, SOON).await;
+    wait_mirrored(&mut daemon, &topic, 0).await;
     arrives(source, destination, &[&topic]).await;
 }

@@ -1,7 +1,5 @@
 //! One mirror from and to each Kafka that people still run: records, groups, configs, operations. Details are tested with the newest only.
 
-use std::time::Duration;
-
 use crate::support::checker::{CheckOptions, assert_equal};
 use crate::support::ends::wait_for_same_end;
 use crate::support::groups::{commit, wait_offset};
@@ -11,8 +9,6 @@ use crate::support::poll_until;
 use crate::support::producer::{Producer, ProducerOptions, records};
 use crate::support::status::{scaled, wait_mirrored};
 use crate::support::steps::{produce, start, wait_in};
-
-const SOON: Duration = Duration::from_secs(60);
 
 /// The oldest first; true where the cluster has a ZooKeeper.
 const VERSIONS: [(&str, bool); 6] = [
@@ -76,7 +72,7 @@ async fn mirrors(source: &KafkaCluster, destination: &KafkaCluster) {
     let topics = [&*plain, &compacted, &decided];
     let mut daemon = start(source, destination, &topics);
     for topic in topics {
-        wait_mirrored(&mut daemon, topic, 0, SOON).await;
+        wait_mirrored(&mut daemon, topic, 0).await;
     }
     wait_offset(destination, &group, &plain, 42).await;
     let operate = async |daemon: &mut _, command: &str, more: &[&str]| {
@@ -88,7 +84,7 @@ async fn mirrors(source: &KafkaCluster, destination: &KafkaCluster) {
     write(2).await;
     operate(&mut daemon, "resume", &[]).await;
     let (from, to) = (source.direct_bootstrap(), destination.direct_bootstrap());
-    wait_for_same_end(&from, &to, &topics, SOON).await;
+    wait_for_same_end(&from, &to, &topics).await;
     assert_equal(&from, &to, &[&plain, &decided], &CheckOptions::default()).await;
     let cleaned = CheckOptions {
         compacted: true,
@@ -100,7 +96,7 @@ async fn mirrors(source: &KafkaCluster, destination: &KafkaCluster) {
     for topic in topics {
         wait_in(&mut daemon, topic, 0, "STOPPED").await;
     }
-    poll_until("configs are given back", SOON, async || {
+    poll_until("configs are given back", async || {
         let topic = ConfigOf::Topic(plain.clone());
         let found = destination.describe_config(&topic).await;
         let kept = found.get("retention.ms").map(String::as_str);
@@ -143,7 +139,7 @@ mod long {
             produce(source, &topic, 0, &records(round, 5)).await;
             arrives(source, &old, &[&topic]).await;
             restart(&mut daemon).await;
-            wait_mirrored(&mut daemon, &topic, 0, SOON).await;
+            wait_mirrored(&mut daemon, &topic, 0).await;
         }
     }
 }

@@ -1,15 +1,11 @@
 //! What operators see of a running daemon on real Kafka: the gauges of the group and of the state topic, and the status.
 
-use std::time::Duration;
-
 use crate::support::daemon::{Daemon, beside, config};
 use crate::support::kafka::{KafkaCluster, shared_pair, unique};
 use crate::support::poll_until;
 use crate::support::producer::{Producer, ProducerOptions, records};
 use crate::support::status::{partition, wait_mirrored};
 use serde_json::{Value, json};
-
-const SOON: Duration = Duration::from_secs(60);
 
 /// A sidecar beside a broker, with lines of its own in its mirror's retry table.
 fn sidecar(
@@ -29,7 +25,7 @@ type Series<'a> = (&'a str, &'a [(&'a str, &'a str)], f64);
 
 /// Waits until all of these series have these values.
 async fn wait_for(daemon: &mut Daemon, wanted: &[Series<'_>]) {
-    poll_until("the gauges", SOON, async || {
+    poll_until("the gauges", async || {
         let mut found = Vec::new();
         for (name, labels, value) in wanted {
             let name = format!("truemirror_{name}");
@@ -52,7 +48,7 @@ async fn operators_see_the_group_the_states_and_what_is_wanted() {
     let producer = Producer::new(&source.bootstrap(), &ProducerOptions::default()).await;
     producer.produce(&topic, 0, &records(1, 10)).await;
     let mut one = sidecar(source, destination, &topic, 1, "");
-    wait_mirrored(&mut one, &topic, 0, SOON).await;
+    wait_mirrored(&mut one, &topic, 0).await;
     wait_for(
         &mut one,
         &[
@@ -73,7 +69,7 @@ async fn operators_see_the_group_the_states_and_what_is_wanted() {
     let written = one.metric("truemirror_state_writes_total", &written).await;
     assert!(written >= 2.0, "{written}");
     let status = one
-        .wait_until("it may decide", SOON, |status| {
+        .wait_until("it may decide", |status| {
             status["group"]["may_decide"] == true
         })
         .await;

@@ -13,7 +13,7 @@ use std::time::Duration;
 use serde_json::Value;
 use tempfile::TempDir;
 
-use super::{poll_until, process};
+use super::{HANG, poll_until, process};
 
 /// A running daemon. Dropping it kills it; its directory stays when the test panics.
 #[derive(Debug)]
@@ -198,19 +198,19 @@ impl Daemon {
         self.read_to_the_end();
     }
 
-    /// Asks it to end (SIGTERM) and waits; panics when it needs longer than `deadline`.
-    pub async fn terminate(&mut self, deadline: Duration) -> ExitStatus {
+    /// Sends SIGTERM and waits for the end of the daemon.
+    pub async fn terminate(&mut self) -> ExitStatus {
         process::signal(self.pid().expect("the daemon runs"), "TERM");
-        self.wait_for_exit(deadline).await
+        self.wait_for_exit().await
     }
 
     /// Waits for an end of its own accord.
-    pub async fn wait_for_exit(&mut self, deadline: Duration) -> ExitStatus {
+    pub async fn wait_for_exit(&mut self) -> ExitStatus {
         let mut child = self.child.take().expect("the daemon runs");
-        let ended = process::wait_for_exit(&mut child, deadline).await;
+        let ended = process::wait_for_exit(&mut child).await;
         process::kill_and_reap(&mut child);
         self.read_to_the_end();
-        ended.unwrap_or_else(|| panic!("the daemon did not end within {deadline:?}"))
+        ended.unwrap_or_else(|| panic!("the daemon did not end within {HANG:?}"))
     }
 
     /// Of a process that has ended all lines are in the log after this.
@@ -227,7 +227,7 @@ impl Daemon {
 
     /// The address in the `addr=` field of the last log line with `words` since this start; waits for it.
     pub async fn addr_of(&mut self, words: &str) -> SocketAddr {
-        poll_until(words, Duration::from_secs(60), async || {
+        poll_until(words, async || {
             self.assert_alive();
             let log = self.log();
             let start = log
@@ -293,7 +293,7 @@ impl Daemon {
 
     /// Waits until the only series that fits has this value. Gauges are renewed later than the status and the log.
     pub async fn wait_metric(&mut self, name: &str, labels: &[(&str, &str)], wanted: f64) {
-        poll_until(&format!("{name} is {wanted}"), super::HANG, async || {
+        poll_until(&format!("{name} is {wanted}"), async || {
             let found = series(&self.metrics().await?, name, labels);
             (found == [wanted])
                 .then_some(())
@@ -309,13 +309,8 @@ impl Daemon {
     }
 
     /// Asks for the status until `fits` is true of it, and returns it.
-    pub async fn wait_until(
-        &mut self,
-        what: &str,
-        deadline: Duration,
-        fits: impl Fn(&Value) -> bool,
-    ) -> Value {
-        poll_until(what, deadline, async || {
+    pub async fn wait_until(&mut self, what: &str, fits: impl Fn(&Value) -> bool) -> Value {
+        poll_until(what, async || {
             let status = self.status().await?;
             if fits(&status) {
                 Ok(status)

@@ -12,7 +12,7 @@ use kafka_protocol::messages::{
 };
 use kafka_protocol::protocol::StrBytes;
 
-use super::{HANG, client, poll_until};
+use super::{client, poll_until};
 
 const WAIT: Duration = Duration::from_secs(5);
 /// The timestamps that stand for the start and the end of a log.
@@ -23,22 +23,14 @@ const LATEST: i64 = -1;
 /// offset. Waits while a broker is away or a partition has no leader. Only for listeners without TLS and login.
 pub async fn ends(bootstrap: &str, topic: &str, isolation: &str) -> BTreeMap<i32, (i64, i64)> {
     let what = format!("the ends of {topic} at {bootstrap}");
-    poll_until(&what, HANG, async || {
-        look(bootstrap, topic, isolation).await
-    })
-    .await
+    poll_until(&what, async || look(bootstrap, topic, isolation).await).await
 }
 
 /// Waits until every partition of the topics ends at the destination where it ends at the source.
-pub async fn wait_for_same_end(
-    source: &str,
-    destination: &str,
-    topics: &[&str],
-    deadline: Duration,
-) {
+pub async fn wait_for_same_end(source: &str, destination: &str, topics: &[&str]) {
     for topic in topics {
         let what = format!("{topic}: same end on both sides");
-        poll_until(&what, deadline, async || {
+        poll_until(&what, async || {
             let from = look(source, topic, "read_committed").await;
             let to = look(destination, topic, "read_uncommitted").await;
             if from.is_ok() && from == to {

@@ -22,8 +22,6 @@ use rdkafka::{Offset, TopicPartitionList};
 use super::kafka::KafkaCluster;
 use super::{client, poll_until};
 
-const SOON: Duration = Duration::from_secs(60);
-
 fn group_id(group: &str) -> GroupId {
     GroupId(StrBytes::from_string(group.into()))
 }
@@ -48,7 +46,7 @@ pub async fn commit(
         .with_group_id(group_id(group))
         .with_topics(topics.collect());
     // Until the coordinator has read what it coordinates.
-    poll_until("offsets are committed", SOON, async || {
+    poll_until("offsets are committed", async || {
         let broker = cluster.internal_address(coordinator(cluster, group).await);
         let answer = client::call(broker, 8, &request, Duration::from_secs(15)).await?;
         let mut all = answer.topics.iter().flat_map(|topic| &topic.partitions);
@@ -64,7 +62,7 @@ pub async fn coordinator(cluster: &KafkaCluster, group: &str) -> i32 {
     let request = FindCoordinatorRequest::default()
         .with_key_type(0)
         .with_key(StrBytes::from_string(group.into()));
-    poll_until("the group has a coordinator", SOON, async || {
+    poll_until("the group has a coordinator", async || {
         let answer = cluster.admin(3, &request).await;
         match answer.error_code {
             0 => Ok(answer.node_id.0),
@@ -82,7 +80,7 @@ pub async fn committed(
     let request = OffsetFetchRequest::default()
         .with_group_id(group_id(group))
         .with_topics(None);
-    poll_until("offsets are read", SOON, async || {
+    poll_until("offsets are read", async || {
         let broker = cluster.internal_address(coordinator(cluster, group).await);
         let answer = client::call(broker, 7, &request, Duration::from_secs(15)).await?;
         if answer.error_code != 0 {
@@ -116,7 +114,7 @@ pub async fn offset(
 
 /// Waits until a group has this offset.
 pub async fn wait_offset(cluster: &KafkaCluster, group: &str, topic: &str, wanted: i64) {
-    poll_until("the group's offset arrives", SOON, async || {
+    poll_until("the group's offset arrives", async || {
         let found = offset(cluster, group, topic, 0).await;
         (found == Some(wanted))
             .then_some(())
@@ -142,7 +140,7 @@ pub async fn member(
         .create()
         .unwrap();
     consumer.subscribe(&[topic]).unwrap();
-    poll_until("the member has its partitions", SOON, async || {
+    poll_until("the member has its partitions", async || {
         let _record = consumer.poll(Duration::ZERO);
         let has = consumer.assignment().unwrap().count();
         (has > 0).then_some(()).ok_or_else(|| "none yet".into())
@@ -156,7 +154,7 @@ pub async fn commit_as(member: &BaseConsumer, topic: &str, offset: i64) {
     let mut list = TopicPartitionList::new();
     list.add_partition_offset(topic, 0, Offset::Offset(offset))
         .unwrap();
-    poll_until("the member commits", SOON, async || {
+    poll_until("the member commits", async || {
         let committed = member.commit(&list, CommitMode::Sync);
         committed.map_err(|error| {
             let _record = member.poll(Duration::ZERO);
@@ -179,7 +177,7 @@ pub async fn share_group(cluster: &KafkaCluster, group: &str, topic: &str) {
             .with_subscribed_topic_names(topics)
     };
     for member_epoch in [0, -1] {
-        poll_until("the share group is there", SOON, async || {
+        poll_until("the share group is there", async || {
             let answer = cluster.admin(1, &beat(member_epoch)).await;
             (answer.error_code == 0)
                 .then_some(())
@@ -200,7 +198,7 @@ pub async fn set_share_offset(cluster: &KafkaCluster, group: &str, topic: &str, 
     let request = AlterShareGroupOffsetsRequest::default()
         .with_group_id(group_id(group))
         .with_topics(vec![topic]);
-    poll_until("the start offset is set", SOON, async || {
+    poll_until("the start offset is set", async || {
         let answer = cluster.admin(0, &request).await;
         let mut all = answer.responses.iter().flat_map(|topic| &topic.partitions);
         (answer.error_code == 0 && all.all(|partition| partition.error_code == 0))

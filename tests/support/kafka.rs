@@ -35,13 +35,10 @@ use tokio::time::Instant;
 
 use super::nodes::{Installation, default_version, random_uuid};
 use super::proxy::{Proxy, ProxyHandle};
-use super::{client, poll_until, process, started_once};
+use super::{HANG, client, poll_until, process, started_once};
 
 /// Node id of a controller that has a process of its own, or of ZooKeeper.
 pub const CONTROLLER_ID: i32 = 100;
-
-/// Longest wait for a cluster, a topic or a leader. Generous: CI machines are slow, and a wait that succeeds costs nothing.
-const READY: Duration = Duration::from_secs(90);
 
 /// The error code of a controller that is slow; what was asked for may have been done.
 pub const REQUEST_TIMED_OUT: i16 = 7;
@@ -363,9 +360,9 @@ impl KafkaCluster {
             .and_then(|node| node.child.take())
             .expect("the node runs");
         process::signal(child.id(), "TERM");
-        let ended = process::wait_for_exit(&mut child, READY).await;
+        let ended = process::wait_for_exit(&mut child).await;
         process::kill_and_reap(&mut child);
-        assert!(ended.is_some(), "node {id} did not stop within {READY:?}");
+        assert!(ended.is_some(), "node {id} did not stop within {HANG:?}");
     }
 
     /// Starts a node that was killed or stopped, with the same data and ports. Does not wait: see [`Self::wait_ready`].
@@ -396,7 +393,7 @@ impl KafkaCluster {
 
     /// Waits until every running broker knows every running broker.
     pub async fn wait_ready(&self) {
-        poll_until("cluster ready", READY, async || {
+        poll_until("cluster ready", async || {
             self.assert_alive();
             let running = self.running_brokers();
             for id in &running {
@@ -441,7 +438,7 @@ impl KafkaCluster {
         let request = CreateTopicsRequest::default()
             .with_topics(vec![topic])
             .with_timeout_ms(10_000);
-        poll_until("topic is created", READY, async || {
+        poll_until("topic is created", async || {
             let answer = self.admin(7, &request).await;
             let result = &answer.topics[0];
             let words = format!("error {} {:?}", result.error_code, result.error_message);
@@ -460,7 +457,7 @@ impl KafkaCluster {
     /// Waits until every running broker shows so many partitions with leaders, and these lead: a broker shows itself as the
     /// leader a moment before it is one, and refuses until then.
     pub async fn wait_led(&self, topic: &str, partitions: i32) {
-        poll_until("topic has leaders everywhere", READY, async || {
+        poll_until("topic has leaders everywhere", async || {
             let mut seen = BTreeMap::new();
             for id in self.running_brokers() {
                 seen = self.partitions_seen_by(id, topic).await?;
@@ -510,7 +507,7 @@ impl KafkaCluster {
 
     /// Deletes a topic and waits until no running broker shows it. Another one of its name may be there by then.
     pub async fn delete_topic(&self, name: &str) {
-        let deleted = poll_until("topic id", READY, async || {
+        let deleted = poll_until("topic id", async || {
             self.topic_id_seen_by(self.any_broker()?, name).await
         })
         .await;
@@ -518,7 +515,7 @@ impl KafkaCluster {
         let request = DeleteTopicsRequest::default()
             .with_topics(vec![state])
             .with_timeout_ms(10_000);
-        poll_until("topic is deleted", READY, async || {
+        poll_until("topic is deleted", async || {
             let answer = self.admin(6, &request).await;
             match answer.responses[0].error_code {
                 // 3 (UNKNOWN_TOPIC_OR_PARTITION) may be the echo of our own request whose answer was lost.
@@ -528,7 +525,7 @@ impl KafkaCluster {
             }
         })
         .await;
-        poll_until("topic gone everywhere", READY, async || {
+        poll_until("topic gone everywhere", async || {
             for id in self.running_brokers() {
                 let shown = self.topic_id_seen_by(id, name).await?;
                 if shown.is_some() && shown == deleted {
@@ -543,7 +540,7 @@ impl KafkaCluster {
     /// Sets (`Some`) or removes (`None`) configs and waits until every running broker shows what was set.
     pub async fn alter_config(&self, of: &ConfigOf, entries: &[(&str, Option<&str>)]) {
         self.ask_config(of, entries).await;
-        poll_until("config shown everywhere", READY, async || {
+        poll_until("config shown everywhere", async || {
             let askable = match of {
                 ConfigOf::Broker(id) => vec![*id],
                 ConfigOf::Topic(_) | ConfigOf::AllBrokers => self.running_brokers(),
@@ -577,7 +574,7 @@ impl KafkaCluster {
             .with_resource_name(text(&resource_name))
             .with_configs(configs.collect());
         let request = IncrementalAlterConfigsRequest::default().with_resources(vec![resource]);
-        poll_until("configs are altered", READY, async || {
+        poll_until("configs are altered", async || {
             let answer = self.admin(1, &request).await;
             let result = &answer.responses[0];
             match result.error_code {
@@ -591,7 +588,7 @@ impl KafkaCluster {
 
     /// All configs in force, defaults included.
     pub async fn describe_config(&self, of: &ConfigOf) -> BTreeMap<String, String> {
-        poll_until("describe configs", READY, async || {
+        poll_until("describe configs", async || {
             let broker = match of {
                 ConfigOf::Broker(id) => *id,
                 ConfigOf::Topic(_) | ConfigOf::AllBrokers => self.any_broker()?,
@@ -608,7 +605,7 @@ impl KafkaCluster {
 
     /// The leader of a partition; waits until there is one that runs.
     pub async fn leader_of(&self, topic: &str, partition: i32) -> i32 {
-        poll_until("leader", READY, async || {
+        poll_until("leader", async || {
             let partitions = self.partitions(topic).await?;
             let view = partitions.get(&partition).ok_or("no such partition")?;
             let leader = view.leader.ok_or("no leader")?;
@@ -623,7 +620,7 @@ impl KafkaCluster {
 
     /// Waits until every running broker shows the same leaders and all replicas of a topic in sync.
     pub async fn wait_in_sync(&self, topic: &str) {
-        poll_until("all replicas in sync", READY, async || {
+        poll_until("all replicas in sync", async || {
             let mut agreed = None;
             for id in self.running_brokers() {
                 let seen = self.partitions_seen_by(id, topic).await?;
@@ -664,7 +661,7 @@ impl KafkaCluster {
             answer.error_code == 0 && refused.is_none(),
             "reassign {topic}-{partition} to {replicas:?}: {answer:?}"
         );
-        poll_until("reassignment done", READY, async || {
+        poll_until("reassignment done", async || {
             let partitions = self.partitions(topic).await?;
             let view = partitions.get(&partition).ok_or("no such partition")?;
             if view.replicas == replicas && replicas.iter().all(|id| view.isr.contains(id)) {
@@ -692,7 +689,7 @@ impl KafkaCluster {
             .with_election_type(0)
             .with_topic_partitions(Some(vec![election]))
             .with_timeout_ms(10_000);
-        poll_until("the leader is elected", READY, async || {
+        poll_until("the leader is elected", async || {
             let answer = self.admin(2, &request).await;
             let results = answer.replica_election_results.iter();
             let refused = results
@@ -702,7 +699,7 @@ impl KafkaCluster {
             refused.map_or(Ok(()), |refused| Err(format!("{refused:?}")))
         })
         .await;
-        poll_until("leader moved", READY, async || {
+        poll_until("leader moved", async || {
             for id in self.running_brokers() {
                 let seen = self.partitions_seen_by(id, topic).await?;
                 let leader = seen.get(&partition).and_then(|p| p.leader);
@@ -720,7 +717,7 @@ impl KafkaCluster {
         let out = self.directory.join(format!("tool-{}.log", random_uuid()));
         let mut child =
             process::spawn_logged("java", &self.installation.tool_args(class, args), &out);
-        let ended = process::wait_for_exit(&mut child, Duration::from_secs(120)).await;
+        let ended = process::wait_for_exit(&mut child).await;
         process::kill_and_reap(&mut child);
         let printed = std::fs::read_to_string(&out).unwrap();
         assert!(
@@ -744,7 +741,7 @@ impl KafkaCluster {
 
     /// Sends an admin request to any running broker until one answers (KRaft brokers forward to the controller).
     pub async fn admin<R: Request>(&self, version: i16, request: &R) -> R::Response {
-        poll_until("admin call", READY, async || {
+        poll_until("admin call", async || {
             let broker = self.internal_address(self.any_broker()?);
             client::call(broker, version, request, Duration::from_secs(15)).await
         })

@@ -63,16 +63,16 @@ where
         .expect("what is shared starts")
 }
 
-/// No wait for a condition ends sooner. Such a limit only ends a hang: on a busy machine everything takes as long as it likes.
+/// The limit of a wait for a condition. It only ends a hang, so it is long enough for a busy machine.
 pub const HANG: Duration = Duration::from_secs(300);
 
-/// Asks `question` again and again until it answers `Ok`; panics with `what` and the last refusal when `deadline`, and at least
-/// [`HANG`], has passed. Only for outside processes, which cannot tell us when they are ready.
-pub async fn poll_until<T, F>(what: &str, deadline: Duration, mut question: F) -> T
+/// Repeats `question` until it answers `Ok`. Panics with `what` and the last refusal after [`HANG`], or three times that with full counts.
+/// Only for outside processes, which cannot tell us when they are ready.
+pub async fn poll_until<T, F>(what: &str, mut question: F) -> T
 where
     F: AsyncFnMut() -> Result<T, String>,
 {
-    let deadline = deadline.max(HANG);
+    let deadline = status::scaled(HANG, 3 * HANG);
     let begin = Instant::now();
     loop {
         let refusal = match question().await {

@@ -69,7 +69,7 @@ pub async fn refused(daemon: &mut Daemon, arguments: &[&str], words: &str) {
 
 /// Deletes mirror "test", once the topics that were stopped have their own configs back: until then it is refused.
 pub async fn delete_when_restored(daemon: &mut Daemon) {
-    poll_until("it is deleted", HANG, async || {
+    poll_until("it is deleted", async || {
         let output = operate(daemon, &["delete", "--mirror", "test"]).await;
         let words = text(&output.stderr);
         match output.status.code() {

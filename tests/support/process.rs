@@ -74,9 +74,9 @@ pub fn signal(pid: u32, name: &str) {
     assert!(status.success(), "kill -s {name} {pid}: {status}");
 }
 
-/// Waits for the end of a child; `None` when `deadline`, and at least [`HANG`](super::HANG), passes first.
-pub async fn wait_for_exit(child: &mut Child, deadline: Duration) -> Option<ExitStatus> {
-    let end = Instant::now() + deadline.max(super::HANG);
+/// Waits for the end of a child; `None` if it still runs after [`HANG`](super::HANG).
+pub async fn wait_for_exit(child: &mut Child) -> Option<ExitStatus> {
+    let end = Instant::now() + super::HANG;
     loop {
         if let Some(status) = child.try_wait().unwrap() {
             return Some(status);

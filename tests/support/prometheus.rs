@@ -3,7 +3,6 @@
 use std::net::SocketAddr;
 use std::path::Path;
 use std::process::Child;
-use std::time::Duration;
 
 use serde_json::{Value, json};
 use tempfile::TempDir;
@@ -46,7 +45,7 @@ impl Prometheus {
             _directory: directory,
             child,
         };
-        poll_until("Prometheus is ready", Duration::from_secs(60), async || {
+        poll_until("Prometheus is ready", async || {
             if let Some(status) = server.child.try_wait().unwrap() {
                 let log = std::fs::read_to_string(&log).unwrap();
                 panic!("Prometheus ended with {status}: {log}");

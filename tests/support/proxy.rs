@@ -263,14 +263,10 @@ impl ProxyHandle {
     pub async fn add_and_meet(&self, rule: Rule) {
         let before = self.applied();
         self.add(rule);
-        super::poll_until(
-            "the rule meets a request",
-            Duration::from_secs(60),
-            async || {
-                let met = self.applied() > before;
-                met.then_some(()).ok_or_else(|| "not yet".into())
-            },
-        )
+        super::poll_until("the rule meets a request", async || {
+            let met = self.applied() > before;
+            met.then_some(()).ok_or_else(|| "not yet".into())
+        })
         .await;
     }
 

@@ -15,9 +15,6 @@ use super::kafka::KafkaCluster;
 use super::proxy::Replace;
 use super::{client, poll_until};
 
-/// How long a broker that is shown as a leader may take to become one.
-const LEADS: Duration = Duration::from_secs(30);
-
 /// Api key of Produce.
 pub const PRODUCE: i16 = 0;
 /// Api key of Fetch.
@@ -67,7 +64,7 @@ pub async fn produce_raw(
         .with_acks(-1)
         .with_timeout_ms(10_000)
         .with_topic_data(vec![topic_data]);
-    poll_until("the leader takes a batch", LEADS, async || {
+    poll_until("the leader takes a batch", async || {
         let leader = cluster.leader_of(topic, partition).await;
         let address = cluster.internal_address(leader);
         let answer = client::call(address, 9, &request, Duration::from_secs(15)).await;

@@ -5,7 +5,6 @@ use std::num::NonZeroU32;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::time::Duration;
 
 use base64::Engine as _;
 use base64::prelude::{BASE64_STANDARD, BASE64_URL_SAFE_NO_PAD};
@@ -209,7 +208,7 @@ pub async fn add_scram_user(cluster: &KafkaCluster, user: &str, password: &str) 
     }
     let name = UserName::default().with_name(StrBytes::from_string(user.into()));
     let request = DescribeUserScramCredentialsRequest::default().with_users(Some(vec![name]));
-    poll_until("the user is known", Duration::from_secs(60), async || {
+    poll_until("the user is known", async || {
         let answer = cluster.admin(0, &request).await;
         let users = answer.results.iter();
         let found = users.flat_map(|user| &user.credential_infos).count();

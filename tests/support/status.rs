@@ -73,16 +73,10 @@ pub fn count(status: &Value, state: &str) -> usize {
 }
 
 /// Waits until a partition is FAILED for a reason that holds all of `words`, and returns the reason.
-pub async fn wait_failed(
-    daemon: &mut Daemon,
-    topic: &str,
-    index: i32,
-    words: &[&str],
-    deadline: Duration,
-) -> String {
+pub async fn wait_failed(daemon: &mut Daemon, topic: &str, index: i32, words: &[&str]) -> String {
     let what = format!("{topic}-{index} FAILED with {words:?}");
     let status = daemon
-        .wait_until(&what, deadline, |status| {
+        .wait_until(&what, |status| {
             let reason = reason(status, topic, index);
             is_in(status, topic, index, "FAILED") && words.iter().all(|word| reason.contains(word))
         })
@@ -91,10 +85,10 @@ pub async fn wait_failed(
 }
 
 /// Waits until a partition is MIRRORING and has no lag.
-pub async fn wait_mirrored(daemon: &mut Daemon, topic: &str, index: i32, deadline: Duration) {
+pub async fn wait_mirrored(daemon: &mut Daemon, topic: &str, index: i32) {
     let what = format!("{topic}-{index} MIRRORING without lag");
     daemon
-        .wait_until(&what, deadline, |status| {
+        .wait_until(&what, |status| {
             is_in(status, topic, index, "MIRRORING")
                 && partition(status, topic, index).is_some_and(|p| p["lag_records"] == 0)
         })
@@ -156,7 +150,7 @@ pub async fn wait_rounds(daemon: &mut Daemon, task: &str, count: usize) {
     const LAST: &str = "truemirror_sync_last_success_timestamp_seconds";
     for _ in 0..count {
         let before = daemon.metric_sum(LAST, &[("task", task)]).await;
-        poll_until("a round ends", Duration::from_secs(120), async || {
+        poll_until("a round ends", async || {
             let now = daemon.metric_sum(LAST, &[("task", task)]).await;
             (now > before).then_some(()).ok_or_else(|| now.to_string())
         })

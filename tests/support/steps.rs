@@ -22,8 +22,6 @@ use super::producer::{Producer, ProducerOptions, TestRecord};
 use super::status::{count, is_in, partitions};
 use super::{client, poll_until};
 
-const SOON: Duration = Duration::from_secs(60);
-
 /// A daemon with the usual configuration.
 pub fn start(source: &KafkaCluster, destination: &KafkaCluster, topics: &[&str]) -> Daemon {
     Daemon::start(&config(
@@ -42,7 +40,7 @@ pub async fn restart(daemon: &mut Daemon) {
 
 /// Ends it in order.
 pub async fn end(daemon: &mut Daemon) {
-    let ended = daemon.terminate(SOON).await;
+    let ended = daemon.terminate().await;
     assert_eq!(ended.code(), Some(0), "{:#?}", daemon.log());
 }
 
@@ -75,7 +73,7 @@ pub async fn trim(cluster: &KafkaCluster, topic: &str, offset: i64) {
     let request = DeleteRecordsRequest::default()
         .with_topics(vec![asked])
         .with_timeout_ms(10_000);
-    poll_until("records are removed", SOON, async || {
+    poll_until("records are removed", async || {
         let leader = cluster.internal_address(cluster.leader_of(topic, 0).await);
         let answer = client::call(leader, 2, &request, Duration::from_secs(15)).await?;
         match answer.topics[0].partitions[0].error_code {
@@ -89,7 +87,7 @@ pub async fn trim(cluster: &KafkaCluster, topic: &str, offset: i64) {
 /// Waits until both sides end at the same offsets, and compares every record.
 pub async fn arrives(source: &KafkaCluster, destination: &KafkaCluster, topics: &[&str]) {
     let (from, to) = (source.direct_bootstrap(), destination.direct_bootstrap());
-    wait_for_same_end(&from, &to, topics, SOON).await;
+    wait_for_same_end(&from, &to, topics).await;
     assert_equal(&from, &to, topics, &CheckOptions::default()).await;
 }
 
@@ -108,7 +106,7 @@ pub async fn end_of(cluster: &KafkaCluster, topic: &str) -> i64 {
 pub async fn wait_in(daemon: &mut Daemon, topic: &str, index: i32, state: &str) -> Value {
     let what = format!("{topic}-{index} {state}");
     daemon
-        .wait_until(&what, SOON, |status| is_in(status, topic, index, state))
+        .wait_until(&what, |status| is_in(status, topic, index, state))
         .await
 }
 
@@ -127,7 +125,7 @@ pub async fn stop_and_time(daemon: &mut Daemon, topic: &str, count: usize) -> Du
     };
     let what = format!("all of {topic} STOPPED");
     daemon
-        .wait_until(&what, SOON, |status| stopped(status) == count)
+        .wait_until(&what, |status| stopped(status) == count)
         .await;
     asked.elapsed()
 }
@@ -141,7 +139,7 @@ pub async fn grow(cluster: &KafkaCluster, topic: &str, count: i32) {
     let request = CreatePartitionsRequest::default()
         .with_topics(vec![wider])
         .with_timeout_ms(10_000);
-    poll_until("the topic is grown", SOON, async || {
+    poll_until("the topic is grown", async || {
         let answer = cluster.admin(3, &request).await;
         match answer.results[0].error_code {
             // 37 (INVALID_PARTITIONS): it has as many, by our own request whose answer was lost, or that timed out.
@@ -157,7 +155,7 @@ pub async fn grow(cluster: &KafkaCluster, topic: &str, count: i32) {
 /// Waits until every partition has grown, and says how long that took.
 pub async fn all_flow(cluster: &KafkaCluster, topic: &str) -> Duration {
     let (since, before) = (Instant::now(), all_ends(cluster, topic).await);
-    poll_until("records flow in every partition", SOON, async || {
+    poll_until("records flow in every partition", async || {
         let now = all_ends(cluster, topic).await;
         let still: Vec<_> = before.iter().filter(|(p, end)| now[p] <= **end).collect();
         if still.is_empty() {
@@ -184,7 +182,7 @@ pub async fn wait_shared(sidecars: &mut [&mut Daemon], wanted: usize) -> Vec<usi
 }
 
 async fn wait_shares(sidecars: &mut [&mut Daemon], right: impl Fn(&[usize]) -> bool) -> Vec<usize> {
-    poll_until("all is MIRRORING", SOON, async || {
+    poll_until("all is MIRRORING", async || {
         let mut found = Vec::new();
         for daemon in sidecars.iter_mut() {
             found.push(count(&daemon.status().await?, "MIRRORING"));
@@ -200,7 +198,7 @@ async fn wait_shares(sidecars: &mut [&mut Daemon], right: impl Fn(&[usize]) -> b
 
 /// Waits until a topic has this config. A broker learns of a change after the controller has answered.
 pub async fn wait_config(cluster: &KafkaCluster, topic: &str, key: &str, wanted: &str) {
-    poll_until("the config is in force", SOON, async || {
+    poll_until("the config is in force", async || {
         let of = super::kafka::ConfigOf::Topic(topic.to_owned());
         let found = cluster.describe_config(&of).await.remove(key);
         (found.as_deref() == Some(wanted))

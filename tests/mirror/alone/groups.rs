@@ -13,8 +13,6 @@ use crate::support::process::cpu_time;
 use crate::support::producer::{Producer, ProducerOptions, records};
 use crate::support::status::{hold_to, partitions, scaled, wait_rounds};
 
-const SOON: Duration = Duration::from_secs(120);
-
 #[tokio::test(flavor = "multi_thread")]
 async fn offsets_of_a_thousand_groups_are_synced_in_seconds_and_cost_little_after_that() {
     const PARTITIONS: i32 = 50;
@@ -47,7 +45,7 @@ async fn offsets_of_a_thousand_groups_are_synced_in_seconds_and_cost_little_afte
     let name = "truemirror_group_offsets_committed_total";
     // Groups of partitions that are not MIRRORING yet wait for the next round.
     let mut longest = 0.0_f64;
-    poll_until("all offsets are committed", SOON, async || {
+    poll_until("all offsets are committed", async || {
         let rounds = daemon.metric_sum("truemirror_sync_round_seconds", &[("task", "groups")]);
         longest = longest.max(rounds.await);
         let done = daemon.metric_sum(name, &[]).await;
@@ -58,7 +56,7 @@ async fn offsets_of_a_thousand_groups_are_synced_in_seconds_and_cost_little_afte
     })
     .await;
     for number in [0, groups / 2, groups - 1] {
-        poll_until("the offsets of a group", SOON, async || {
+        poll_until("the offsets of a group", async || {
             let found = committed(destination, &group(number)).await;
             (found.len() == offsets.len() && found.values().all(|(offset, _)| *offset == 7))
                 .then_some(())
@@ -74,7 +72,7 @@ async fn offsets_of_a_thousand_groups_are_synced_in_seconds_and_cost_little_afte
     );
     let count = (topics as usize) * (PARTITIONS as usize);
     daemon
-        .wait_until("all are mirroring", SOON, |status| {
+        .wait_until("all are mirroring", |status| {
             let mirroring = partitions(status)
                 .iter()
                 .filter(|p| p["state"] == "MIRRORING");

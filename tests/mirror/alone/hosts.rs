@@ -16,7 +16,6 @@ use crate::support::stillness::Stillness;
 use tokio::time::{Instant, sleep};
 
 const PARTITIONS: i32 = 12;
-const SOON: Duration = Duration::from_secs(60);
 /// The default of `group.session_timeout`, and the time in which late requests of a lost host may arrive.
 const SESSION_AND_DRAIN: Duration = Duration::from_secs(15);
 
@@ -27,7 +26,7 @@ fn sidecar(source: &KafkaCluster, destination: &KafkaCluster, topics: &[&str], i
 
 /// Waits until one of them describes all partitions in this state, and says so of those of the others too.
 async fn wait_described(daemon: &mut Daemon, state: &str) {
-    poll_until(&format!("all are described {state}"), SOON, async || {
+    poll_until(&format!("all are described {state}"), async || {
         let shown = described(daemon).await;
         let there = shown.iter().filter(|one| one["state"] == state).count();
         let right = there == 12;
@@ -44,7 +43,7 @@ async fn wait_beside(
     sidecars: &mut [&mut Daemon],
     wanted: usize,
 ) {
-    poll_until("each mirrors what its broker leads", SOON, async || {
+    poll_until("each mirrors what its broker leads", async || {
         let shares = wait_mirroring(sidecars, wanted).await;
         let mut beside = vec![0_usize; shares.len()];
         for topic in topics {
@@ -117,7 +116,7 @@ async fn restarts_an_absence_and_a_lost_host_are_seen_by_nobody_for_long() {
     )
     .await;
     // Whoever is ended while it stops one writes another fence when it begins again.
-    poll_until("the single one is STOPPED", SOON, async || {
+    poll_until("the single one is STOPPED", async || {
         let shown = described(&mut one).await;
         let mut stopped = shown.iter().filter(|one| one["state"] == "STOPPED");
         stopped
@@ -132,7 +131,7 @@ async fn restarts_an_absence_and_a_lost_host_are_seen_by_nobody_for_long() {
     for daemon in [&mut one, &mut two, &mut three] {
         let before = partitions(&daemon.status().await.unwrap()).len();
         restart(daemon).await;
-        poll_until("it has its work back", SOON, async || {
+        poll_until("it has its work back", async || {
             let status = daemon.status().await?;
             let now = (
                 partitions(&status).len(),
@@ -152,7 +151,7 @@ async fn restarts_an_absence_and_a_lost_host_are_seen_by_nobody_for_long() {
     let seen = watch();
     sleep(scaled(Duration::from_secs(5), Duration::from_secs(300))).await;
     // Records flow without a pause, so both sides are hardly ever equal, and yet little is missing.
-    poll_until("all are MIRRORING with little lag", SOON, async || {
+    poll_until("all are MIRRORING with little lag", async || {
         let shown = described(&mut one).await;
         let mirroring = shown.iter().filter(|one| one["state"] == "MIRRORING");
         let lags = mirroring.filter_map(|one| one["lagSeconds"].as_f64());

@@ -23,7 +23,7 @@ async fn a_thousand_idle_partitions_cost_next_to_nothing() {
             .replace("refresh_interval = \"1s\"", "refresh_interval = \"30s\""),
     );
     daemon
-        .wait_until("all are mirroring", Duration::from_secs(180), |status| {
+        .wait_until("all are mirroring", |status| {
             let partitions = status["mirrors"][0]["partitions"].as_array();
             partitions.is_some_and(|found| {
                 found.len() == 1_000 && found.iter().all(|p| p["state"] == "MIRRORING")

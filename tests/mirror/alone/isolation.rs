@@ -52,7 +52,7 @@ async fn freeze(
         "[mirror.fetch]\nmax_bytes = \"4MiB\"\n",
     ));
     daemon
-        .wait_until("records flow", Duration::from_secs(60), |status| {
+        .wait_until("records flow", |status| {
             let partitions = status["mirrors"][0]["partitions"].as_array();
             partitions.is_some_and(|found| {
                 found.len() == 6
@@ -78,7 +78,6 @@ async fn freeze(
         let since = Instant::now();
         before = poll_until(
             &format!("the partitions {others:?}, which broker {frozen} does not lead, go on"),
-            Duration::from_secs(60),
             async || {
                 let now = known_ends(&mut daemon, topic).await?;
                 let go_on = others.iter().all(|p| now[p] > before[p]);
@@ -103,7 +102,6 @@ async fn freeze(
         &source.direct_bootstrap(),
         &destination.direct_bootstrap(),
         &[topic],
-        Duration::from_secs(90),
     )
     .await;
     eprintln!("equal ends {:?} after the broker woke", awake.elapsed());
@@ -152,7 +150,7 @@ async fn a_second_signal_ends_it_at_once(
         "",
     ));
     // An append connection must be there: one that is still being made has nothing unanswered.
-    poll_until("records flow", Duration::from_secs(60), async || {
+    poll_until("records flow", async || {
         let mirrored = daemon
             .metric_sum("truemirror_records_mirrored_total", &[])
             .await;
@@ -166,30 +164,19 @@ async fn a_second_signal_ends_it_at_once(
     // What it fetches from here on can only be appended in vain.
     let (_, end) = ends(&source.direct_bootstrap(), topic, "read_committed").await[&0];
     daemon
-        .wait_until(
-            "records behind the freeze are fetched",
-            Duration::from_secs(60),
-            |status| {
-                let fetched = partition(status, topic, 0)
-                    .and_then(|p| p["source_last_stable_offset"].as_i64());
-                fetched.is_some_and(|fetched| fetched > end)
-            },
-        )
+        .wait_until("records behind the freeze are fetched", |status| {
+            let fetched =
+                partition(status, topic, 0).and_then(|p| p["source_last_stable_offset"].as_i64());
+            fetched.is_some_and(|fetched| fetched > end)
+        })
         .await;
     signal(daemon.pid().unwrap(), "TERM");
-    poll_until(
-        "the first signal is heard",
-        Duration::from_secs(5),
-        async || {
-            let heard = daemon.log_lines_with(&["stopping"]);
-            (!heard.is_empty()).then_some(()).ok_or_else(|| "no".into())
-        },
-    )
+    poll_until("the first signal is heard", async || {
+        let heard = daemon.log_lines_with(&["stopping"]);
+        (!heard.is_empty()).then_some(()).ok_or_else(|| "no".into())
+    })
     .await;
-    let (asked, status) = (
-        Instant::now(),
-        daemon.terminate(Duration::from_secs(5)).await,
-    );
+    let (asked, status) = (Instant::now(), daemon.terminate().await);
     destination.resume(frozen);
     // Without the second one it waits for more than eight.
     hold_to(
@@ -261,7 +248,7 @@ async fn the_backlog_of_one_mirror_holds_up_no_other() {
     );
     let mut daemon = Daemon::start(&one);
     daemon
-        .wait_until("records flow", Duration::from_secs(60), |status| {
+        .wait_until("records flow", |status| {
             count(status, "MIRRORING") == PARTITIONS as usize
         })
         .await;
@@ -277,7 +264,7 @@ async fn the_backlog_of_one_mirror_holds_up_no_other() {
     signal(daemon.pid().unwrap(), "HUP");
     let since = Instant::now();
     let (from, to) = (source.bootstrap(), destination.bootstrap());
-    wait_for_same_end(&from, &to, &[&backlog], Duration::from_secs(300)).await;
+    wait_for_same_end(&from, &to, &[&backlog]).await;
     let took = since.elapsed();
     let longest = |still: BTreeMap<i32, Duration>| still.into_values().max().unwrap();
     let mirrored = longest(mirrored.longest().await);
@@ -293,6 +280,6 @@ async fn the_backlog_of_one_mirror_holds_up_no_other() {
     );
     load.stop().await;
     plain_load.stop().await;
-    wait_for_same_end(&from, &to, &[&flowing], Duration::from_secs(60)).await;
+    wait_for_same_end(&from, &to, &[&flowing]).await;
     assert_equal(&from, &to, &[&flowing], &CheckOptions::default()).await;
 }

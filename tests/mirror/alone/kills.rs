@@ -8,9 +8,9 @@ use crate::support::daemon::{Daemon, config};
 use crate::support::ends::{look, wait_for_same_end};
 use crate::support::kafka::{KafkaCluster, unique};
 use crate::support::pairs::{three_destinations, three_sources};
+use crate::support::poll_until;
 use crate::support::producer::{Load, LoadCounts, every_partition};
 use crate::support::status::{hold_to, scaled, seed};
-use crate::support::{HANG, poll_until};
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 use tokio::time::{Instant, sleep};
@@ -33,7 +33,7 @@ async fn flows_again(
     from: i64,
     since: Instant,
 ) -> Duration {
-    poll_until("records flow", HANG, async || {
+    poll_until("records flow", async || {
         let sum = sum_of_ends(destination, topic).await;
         (sum > from).then_some(()).ok_or_else(|| sum.to_string())
     })
@@ -49,7 +49,7 @@ pub(crate) async fn finish(
 ) -> LoadCounts {
     let counts = load.stop().await;
     let (from, to) = (source.direct_bootstrap(), destination.direct_bootstrap());
-    wait_for_same_end(&from, &to, &[topic], Duration::from_secs(90)).await;
+    wait_for_same_end(&from, &to, &[topic]).await;
     let report = assert_equal(&from, &to, &[topic], &CheckOptions::default()).await;
     let delivered: u64 = counts.delivered.values().sum();
     eprintln!(
@@ -116,7 +116,7 @@ async fn kill_leaders(
         let partition = dice.random_range(0..PARTITIONS);
         let leader = victim.leader_of(topic, partition).await;
         victim.kill(leader);
-        let next = poll_until("a new leader", HANG, async || {
+        let next = poll_until("a new leader", async || {
             let found = victim.partitions(topic).await?[&partition].leader;
             let next = found.filter(|next| *next != leader);
             next.ok_or_else(|| format!("{found:?}"))
@@ -125,7 +125,7 @@ async fn kill_leaders(
         let from = end_of(destination, topic, partition).await;
         // The producer needs its time to find the new leader, too: counted is from when there is something to copy.
         let mut since = Instant::now();
-        let took = poll_until("the partition flows", HANG, async || {
+        let took = poll_until("the partition flows", async || {
             let end = end_of(destination, topic, partition).await;
             if end > from {
                 return Ok(since.elapsed());

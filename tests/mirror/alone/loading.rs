@@ -20,8 +20,6 @@ use crate::support::producer::{Producer, ProducerOptions, TestRecord};
 use crate::support::status::{hold_to, wait_mirrored};
 use crate::support::steps::start;
 
-const SOON: Duration = Duration::from_secs(60);
-
 #[tokio::test(flavor = "multi_thread")]
 async fn s04_nobody_is_told_that_a_state_is_unknown_before_it_is_loaded() {
     const RECORDS: usize = 200_000;
@@ -60,7 +58,7 @@ async fn s04_nobody_is_told_that_a_state_is_unknown_before_it_is_loaded() {
     let peers = Peers::default();
     let (mut not_yet, mut nobody) = (0, 0);
     let mut loading_since = None;
-    let took = poll_until("all states are loaded", SOON, async || {
+    let took = poll_until("all states are loaded", async || {
         let answer = peers
             .call(&address, &request, Duration::from_secs(10))
             .await;
@@ -95,5 +93,5 @@ async fn s04_nobody_is_told_that_a_state_is_unknown_before_it_is_loaded() {
         started.elapsed()
     );
     hold_to(Duration::from_secs(5), "all states are loaded", took);
-    wait_mirrored(&mut daemon, &topic, 0, SOON).await;
+    wait_mirrored(&mut daemon, &topic, 0).await;
 }

@@ -13,8 +13,6 @@ use crate::support::proxy::Mode;
 use crate::support::status::{hold_to, partitions, scaled};
 use crate::support::steps::{all_ends, produce, restart, stop_and_time};
 
-const SOON: Duration = Duration::from_secs(60);
-
 #[tokio::test(flavor = "multi_thread")]
 async fn stops_under_load_are_quick_with_a_live_source_and_with_a_dead_one() {
     let width: i32 = scaled(40, 200);
@@ -37,7 +35,7 @@ async fn stops_under_load_are_quick_with_a_live_source_and_with_a_dead_one() {
     let mut daemon = Daemon::start(&config(&from, &to, &names, ""));
     // And in step with the load: how long a first copy takes is not the question.
     daemon
-        .wait_until("all are MIRRORING", SOON, |status| {
+        .wait_until("all are MIRRORING", |status| {
             let in_step = |one: &&Value| {
                 one["state"] == "MIRRORING" && one["lag_records"].as_i64().is_some_and(|n| n < 50)
             };
@@ -52,11 +50,9 @@ async fn stops_under_load_are_quick_with_a_live_source_and_with_a_dead_one() {
     source.proxy().set_mode_of_all(Mode::Refuse);
     took.push(stop_and_time(&mut daemon, dead, count).await);
     restart(&mut daemon).await;
-    poll_until("ready", SOON, async || {
-        match daemon.get("/readyz").await? {
-            (200, _) => Ok(()),
-            (code, words) => Err(format!("{code}: {words}")),
-        }
+    poll_until("ready", async || match daemon.get("/readyz").await? {
+        (200, _) => Ok(()),
+        (code, words) => Err(format!("{code}: {words}")),
     })
     .await;
     took.push(stop_and_time(&mut daemon, restarted, count).await);

@@ -2,7 +2,6 @@
 
 use truemirror::domain::state::PartitionState;
 
-use super::SOON;
 use crate::state_cases::read_state;
 use crate::support::daemon::{Daemon, config};
 use crate::support::kafka::{KafkaCluster, unique};
@@ -52,13 +51,13 @@ impl Case {
     /// A mirror that has copied a [`filled`] topic.
     pub(super) async fn healthy(pair: Pair, extra: &str) -> Self {
         let mut case = Self::start(pair, &filled(pair.0, &[]).await, extra);
-        wait_mirrored(&mut case.daemon, &case.topic, 0, SOON).await;
+        wait_mirrored(&mut case.daemon, &case.topic, 0).await;
         case
     }
 
     /// Waits until `describe --failed` prints these words.
     pub(super) async fn fails(&mut self, words: &str) {
-        self.shown = poll_until(words, SOON, async || {
+        self.shown = poll_until(words, async || {
             let describe = ["describe", "--mirror", "test", "--failed"];
             let shown = done(&mut self.daemon, &describe).await;
             if shown.contains(words) {
@@ -70,7 +69,7 @@ impl Case {
         .await;
         // The owner shows a failure a moment before the state topic has it. No operator is as fast as this test.
         if self.shown.contains("NonRetryable") {
-            poll_until("the failure is written down", SOON, async || {
+            poll_until("the failure is written down", async || {
                 let found = read_state(&mut self.daemon, &self.topic).await;
                 let is_written = found.state == PartitionState::Failed.number();
                 is_written.then_some(()).ok_or_else(|| format!("{found:?}"))
@@ -96,7 +95,7 @@ impl Case {
         };
         let before = reloads();
         reconfigure(&self.daemon, from, to);
-        poll_until("the file is read", SOON, async || {
+        poll_until("the file is read", async || {
             (reloads() > before).then_some(()).ok_or_else(String::new)
         })
         .await;
@@ -123,7 +122,7 @@ impl Case {
 
     /// The partition becomes MIRRORING, and a new record arrives. An independent client and `verify` both find the copy equal.
     pub(super) async fn mirrors(&mut self) {
-        wait_mirrored(&mut self.daemon, &self.topic, 0, SOON).await;
+        wait_mirrored(&mut self.daemon, &self.topic, 0).await;
         let record = TestRecord::new("new", "after the remedy");
         produce(self.source, &self.topic, 0, &[record]).await;
         arrives(self.source, self.destination, &[&self.topic]).await;

@@ -4,7 +4,6 @@
 use kafka_protocol::messages::DescribeConfigsResponse;
 use kafka_protocol::messages::fetch_response::EpochEndOffset;
 
-use super::SOON;
 use super::case::{Case, filled};
 use crate::acls::{self, ALL, ALLOW, CLUSTER, GROUP, LITERAL, PREFIXED, TOPIC, guarded_pair, rule};
 use crate::support::daemon::{another_mirror, config};
@@ -105,7 +104,7 @@ async fn an_open_transaction_is_ended_and_its_records_go_with_the_topic() {
     case.fails("holds an open transaction").await;
     producer.abort().await;
     // The broker writes the marker after its answer.
-    poll_until("the transaction has ended", SOON, async || {
+    poll_until("the transaction has ended", async || {
         let found = ends(&destination.bootstrap(), &topic, "read_committed").await;
         (found[&0].1 == 4).then_some(()).ok_or_else(String::new)
     })
@@ -186,7 +185,7 @@ async fn missed_deletions() -> Case {
     };
     produce(source, &topic, 0, &[old("a")]).await;
     let mut case = Case::start(pair, &topic, FAIL_AT_GAPS);
-    wait_mirrored(&mut case.daemon, &topic, 0, SOON).await;
+    wait_mirrored(&mut case.daemon, &topic, 0).await;
     end(&mut case.daemon).await;
     produce(source, &topic, 0, &[old("b")]).await;
     case.daemon.start_again();
@@ -274,7 +273,7 @@ async fn rights_at_the_destination_are_granted_one_by_one() {
     case.fails("CreatePartitions").await;
     case.fails("--operation Alter ").await;
     grant(of_topic, ALTER).await;
-    wait_mirrored(&mut case.daemon, &topic, 1, SOON).await;
+    wait_mirrored(&mut case.daemon, &topic, 1).await;
     case.mirrors().await;
 }
 
@@ -496,7 +495,7 @@ async fn a_topic_is_excluded_from_another_mirror_and_started_here() {
     let text = text.replace("\"test\"", "\"zest\"");
     let text = text.replace("[mirror.topics]", "[mirror.topics]\nexclude = []");
     let mut case = Case::configured(pair, &topic, &text);
-    wait_mirrored(&mut case.daemon, &topic, 0, SOON).await;
+    wait_mirrored(&mut case.daemon, &topic, 0).await;
     let second = another_mirror("test", &source.bootstrap(), &[&topic]);
     case.set("[[mirror]]", &format!("{second}\n[[mirror]]"))
         .await;

@@ -5,7 +5,6 @@ mod case;
 mod long;
 
 use std::path::Path;
-use std::time::Duration;
 
 use crate::state_cases::proxied_pair;
 use crate::support::checker::{CheckOptions, assert_equal};
@@ -17,8 +16,6 @@ use crate::support::producer::records;
 use crate::support::proxy::Mode;
 use crate::support::status::{partition, wait_failed, wait_mirrored};
 use crate::support::steps::{arrives, end, end_of, produce, start, wait_in};
-
-const SOON: Duration = Duration::from_secs(60);
 
 /// Reasons that tests of other subjects follow: the words, the file, and the beginning of the test's name.
 #[rustfmt::skip]
@@ -65,11 +62,11 @@ async fn a_topic_that_is_deleted_and_recovered_at_once_is_mirrored_again() {
     let mut daemon = start(source, destination, &[&topic]);
     let command = format!("truemirror recover --mirror test --topics {topic}");
     let words = ["delete the destination topic", &command];
-    wait_failed(&mut daemon, &topic, 0, &words, SOON).await;
+    wait_failed(&mut daemon, &topic, 0, &words).await;
     destination.delete_topic(&topic).await;
     let arguments: Vec<&str> = command.split(' ').skip(1).collect();
     done(&mut daemon, &arguments).await;
-    wait_mirrored(&mut daemon, &topic, 0, SOON).await;
+    wait_mirrored(&mut daemon, &topic, 0).await;
     arrives(source, destination, &[&topic]).await;
 }
 
@@ -82,7 +79,7 @@ async fn a_deleted_mirror_begins_anew_and_leaves_stopped_topics_to_their_owner()
     let policy = "[mirror.policy]\non_divergence = \"recreate\"\n";
     let (from, to) = (source.bootstrap(), destination.bootstrap());
     let mut daemon = Daemon::start(&config(&from, &to, &[&topic], policy));
-    wait_mirrored(&mut daemon, &topic, 0, SOON).await;
+    wait_mirrored(&mut daemon, &topic, 0).await;
     done(&mut daemon, &["stop", "--mirror", "test", "--all", "--yes"]).await;
     wait_in(&mut daemon, &topic, 0, "STOPPED").await;
     delete_when_restored(&mut daemon).await;
@@ -94,14 +91,14 @@ async fn a_deleted_mirror_begins_anew_and_leaves_stopped_topics_to_their_owner()
     let start = ["start", "--mirror", "test", "--topics", &topic];
     let words = format!("truemirror {}", start.join(" "));
     daemon
-        .wait_until("the topic is left alone", SOON, |status| {
+        .wait_until("the topic is left alone", |status| {
             let errors = &status["mirrors"][0]["topic_errors"];
             errors.to_string().contains(&words)
         })
         .await;
     assert_eq!(end_of(destination, &topic).await, end + 7);
     done(&mut daemon, &start).await;
-    wait_mirrored(&mut daemon, &topic, 0, SOON).await;
+    wait_mirrored(&mut daemon, &topic, 0).await;
     assert_equal(&from, &to, &[&topic], &CheckOptions::default()).await;
 }
 
@@ -113,9 +110,9 @@ async fn what_a_silent_source_holds_is_not_known_and_a_silent_destination_holds_
     source.create_topic(&topic, 1, 1, &[]).await;
     produce(source, &topic, 0, &records(1, 5)).await;
     let mut daemon = start(source, destination, &[&topic]);
-    wait_mirrored(&mut daemon, &topic, 0, SOON).await;
+    wait_mirrored(&mut daemon, &topic, 0).await;
     let mut until = async |words: &str| {
-        poll_until(words, SOON, async || {
+        poll_until(words, async || {
             let shown = done(&mut daemon, &["describe", "--mirror", "test"]).await;
             shown.contains(words).then_some(()).ok_or(shown)
         })
@@ -132,9 +129,7 @@ async fn what_a_silent_source_holds_is_not_known_and_a_silent_destination_holds_
     let behind = |status: &serde_json::Value| {
         partition(status, &topic, 0).is_some_and(|one| one["lag_records"] == 50)
     };
-    daemon
-        .wait_until("records are on their way", SOON, behind)
-        .await;
+    daemon.wait_until("records are on their way", behind).await;
     // A process that takes too long for it does not end well.
     end(&mut daemon).await;
     destination.proxy().set_mode_of_all(Mode::Pass);

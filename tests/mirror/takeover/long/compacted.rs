@@ -23,7 +23,7 @@ async fn write(cluster: &KafkaCluster, topic: &str, partition: i32, step: i64, k
 /// Waits until the cleaner has left so many records in each replica.
 async fn wait_cleaned(cluster: &KafkaCluster, topic: &str, partition: i32, records: i32) {
     for broker in cluster.broker_ids() {
-        poll_until("the log is cleaned", SOON, async || {
+        poll_until("the log is cleaned", async || {
             let log = batches_of_replica(cluster, broker, topic, partition);
             let found: i32 = log
                 .iter()
@@ -102,7 +102,7 @@ async fn only_a_partition_that_has_lost_a_value_is_copied_again() {
     let mut back = Daemon::start(&text);
     wait_mirroring(&mut [&mut back], 3).await;
     let (from, to) = (new.direct_bootstrap(), old.direct_bootstrap());
-    wait_for_same_end(&from, &to, &[&topic], SOON).await;
+    wait_for_same_end(&from, &to, &[&topic]).await;
     let options = CheckOptions {
         compacted: true,
         ..CheckOptions::default()

@@ -43,7 +43,7 @@ async fn moment(
 
 /// Waits until each partition has a leader, and waits for no replica of truemirror or of the dead node.
 async fn wait_writable(brokers: &KafkaCluster, topic: &str, dead: i32) {
-    poll_until("all partitions are writable", SOON, async || {
+    poll_until("all partitions are writable", async || {
         let shown = brokers.partitions(topic).await?;
         let mut views = shown.values();
         let all = views.all(|view| {

@@ -5,11 +5,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use super::*;
+use crate::support::HANG;
 use crate::support::checker::{CheckOptions, assert_equal};
 use crate::support::ends::wait_for_same_end;
 use crate::support::proxy::{Action, Rule};
-
-const LONG: Duration = Duration::from_secs(900);
 
 /// Writes so many records of 4,000 bytes to each partition, in batches of `batch` records.
 async fn fill(cluster: &KafkaCluster, topic: &str, partitions: i32, count: usize, batch: usize) {
@@ -39,7 +38,7 @@ async fn the_source_sends_the_difference_and_at_most_two_percent_of_the_topic() 
     let new = &KafkaCluster::start(options("large-new").proxied()).await;
     let (at_old, at_new) = (old.direct_bootstrap(), new.direct_bootstrap());
     let mut forth = Daemon::start(&daemon_config(&at_old, &at_new, &[&topic], ""));
-    wait_for_same_end(&at_old, &at_new, &[&topic], LONG).await;
+    wait_for_same_end(&at_old, &at_new, &[&topic]).await;
 
     let filled = all_ends(new, &topic).await;
     let mut writer = ProducerOptions::default();
@@ -54,7 +53,7 @@ async fn the_source_sends_the_difference_and_at_most_two_percent_of_the_topic() 
         &writer,
     );
     let wait_beyond = async |cluster: &KafkaCluster, ends: &BTreeMap<i32, i64>| {
-        poll_until("all partitions grow", SOON, async || {
+        poll_until("all partitions grow", async || {
             let now = all_ends(cluster, &topic).await;
             let all = ends.iter().all(|(partition, end)| now[partition] > *end);
             all.then_some(()).ok_or_else(|| format!("{now:?}"))
@@ -95,9 +94,9 @@ async fn the_source_sends_the_difference_and_at_most_two_percent_of_the_topic() 
     let begun = Instant::now();
     let mut back = Daemon::start(&truncating(new, old, &[&topic]));
     let all_mirror = |status: &_| crate::support::status::count(status, "MIRRORING") == count;
-    back.wait_until("all partitions are MIRRORING", LONG, all_mirror)
+    back.wait_until("all partitions are MIRRORING", all_mirror)
         .await;
-    wait_for_same_end(&at_new, &at_old, &[&topic], LONG).await;
+    wait_for_same_end(&at_new, &at_old, &[&topic]).await;
     let (sent, took) = (sent.load(Ordering::Relaxed), begun.elapsed());
     back.kill();
 
@@ -128,7 +127,7 @@ async fn the_source_sends_the_difference_and_at_most_two_percent_of_the_topic() 
         assert_replicas_end_at(new, &topic, partition, end).await;
     }
     let options = CheckOptions {
-        deadline: LONG,
+        deadline: 3 * HANG,
         ..CheckOptions::default()
     };
     assert_equal(&at_new, &at_old, &[&topic], &options).await;

@@ -13,8 +13,6 @@ use crate::support::producer::{Load, every_partition};
 use crate::support::status::scaled;
 use crate::support::steps::{stop_and_time, wait_mirroring};
 
-const SOON: Duration = Duration::from_secs(90);
-
 #[tokio::test(flavor = "multi_thread")]
 async fn brokers_that_cannot_cordon_directories_do_it_too() {
     let options = KafkaOptions {

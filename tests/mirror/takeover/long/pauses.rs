@@ -7,6 +7,7 @@ use rdkafka::{ClientConfig, Message, Offset, TopicPartitionList};
 use tokio::time::{interval, timeout};
 
 use super::*;
+use crate::support::HANG;
 
 /// A producer with `acks=all` and a consumer of one partition.
 struct Clients<'t> {
@@ -49,7 +50,7 @@ impl<'t> Clients<'t> {
             .await;
         let acknowledged = begun.elapsed();
         loop {
-            let next = timeout(SOON, self.consumer.recv())
+            let next = timeout(HANG, self.consumer.recv())
                 .await
                 .expect("the record arrives");
             if next.is_ok_and(|record| record.payload() == records[0].value.as_deref()) {

@@ -15,14 +15,7 @@ async fn refuses(brokers: &KafkaCluster, configure: impl Fn(String) -> String, w
         produce(cluster, &topic, 0, &records(seed, 5)).await;
     }
     let mut daemon = Daemon::start(&configure(truncating(source, brokers, &[&topic])));
-    wait_failed(
-        &mut daemon,
-        &topic,
-        0,
-        &["which cannot be done", words],
-        SOON,
-    )
-    .await;
+    wait_failed(&mut daemon, &topic, 0, &["which cannot be done", words]).await;
     assert_eq!(end_of(brokers, &topic).await, 5);
 }
 
@@ -86,7 +79,7 @@ async fn an_offline_replica_and_a_reassignment() {
     let (cluster, takeover) = takeover(brokers);
     let refused = async {
         for (topic, words) in [(&offline, "in sync"), (&moving, "being reassigned")] {
-            poll_until("a replica is behind", SOON, async || {
+            poll_until("a replica is behind", async || {
                 let view = &brokers.partitions(topic).await?[&0];
                 (view.isr.len() < view.replicas.len())
                     .then_some(())

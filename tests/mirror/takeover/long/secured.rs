@@ -59,7 +59,7 @@ async fn cut_behind(protocol: &str, mechanism: &str, remedy: &str) {
         .replace(&brokers.bootstrap(), &brokers.direct_bootstrap());
     let end = end_of(brokers, &topic).await;
     let mut daemon = Daemon::start(&format!("{text}{wrong}"));
-    wait_failed(&mut daemon, &topic, 0, &[remedy], SOON).await;
+    wait_failed(&mut daemon, &topic, 0, &[remedy]).await;
     assert_eq!(end_of(brokers, &topic).await, end);
     daemon.kill();
     reconfigure(&daemon, &wrong, &tables("127.0.0.1", PASSWORD));
