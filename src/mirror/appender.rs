@@ -27,9 +27,6 @@ pub(super) const LANE_DEPTH: usize = 8;
 /// The maximum size of the records in one Produce request. A larger batch goes alone.
 pub(super) const REQUEST_BYTES: usize = 4 * 1024 * 1024;
 
-/// A partition with more queued bytes has a backlog, even if all its records are fetched.
-const BACKLOG_BYTES: usize = 256 * 1024;
-
 /// The key of a lane.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub(super) struct LaneKey {
@@ -57,7 +54,7 @@ pub(super) struct ProduceLane {
 impl ProduceLane {
     pub(super) fn list(&mut self, key: PartitionKey, partition: &mut Partition) {
         partition.listed_at = partition.leader.map(|(broker, _)| broker);
-        let is_behind = partition.unfetched() > 0 || partition.queue.bytes() > BACKLOG_BYTES;
+        let is_behind = partition.unfetched() > 0 || partition.queue.is_backlog();
         match partition.queue.front() {
             // Thousands of small backlogs strain a broker as a large backlog does. A failover does not back off.
             Some(Next::Batch(first))

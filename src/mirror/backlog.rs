@@ -219,6 +219,24 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
+    async fn a_long_queue_is_a_backlog_until_its_last_batch() {
+        let mut rig = Rig::new();
+        let key = rig.mirroring(0);
+        let mut end = 0;
+        while !rig.partition(key).queue.is_backlog() {
+            end += 1_000;
+            rig.queue(key, end);
+        }
+        let queue = &mut rig.partition(key).queue;
+        while !queue.is_empty() {
+            assert!(queue.is_backlog());
+            queue.send(Instant::now());
+        }
+        rig.queue(key, end + 1);
+        assert!(!rig.partition(key).queue.is_backlog());
+    }
+
+    #[tokio::test(start_paused = true)]
     async fn a_stop_ends_the_back_off() {
         let mut rig = Rig::new();
         let key = rig.mirroring(20);

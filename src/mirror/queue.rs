@@ -12,6 +12,9 @@ use crate::domain::partition::{Hidden, Reading};
 use crate::domain::types::LeaderEpoch;
 use crate::wire::batch::RawBatch;
 
+/// A partition with more queued bytes has a backlog, even if all its records are fetched.
+const BACKLOG_BYTES: usize = 256 * 1024;
+
 /// A batch between its fetch and its acknowledgement, with its share of the memory of its frame.
 #[derive(Debug)]
 pub(super) struct Queued {
@@ -110,6 +113,8 @@ pub(super) struct Acknowledged {
 pub(super) struct Queue {
     entries: VecDeque<Next>,
     bytes: usize,
+    /// The highest value of `bytes` since the queue was last empty.
+    peak_bytes: usize,
     /// Batches that were sent and not answered. They count for the metrics and for the memory.
     in_flight: VecDeque<Queued>,
     flow: Flow,
@@ -131,6 +136,7 @@ impl Queue {
         Self {
             entries: VecDeque::new(),
             bytes: 0,
+            peak_bytes: 0,
             in_flight: VecDeque::new(),
             flow: Flow::Free,
             sent_at: None,
@@ -156,6 +162,11 @@ impl Queue {
     /// The size of the queued batches, without those in flight.
     pub(super) fn bytes(&self) -> usize {
         self.bytes
+    }
+
+    /// True from a long queue until its last batch. The ends of thousands of queues would strain a broker too.
+    pub(super) fn is_backlog(&self) -> bool {
+        self.peak_bytes > BACKLOG_BYTES
     }
 
     pub(super) fn front(&self) -> Option<&Next> {
@@ -194,7 +205,11 @@ impl Queue {
     // ---- what comes in
 
     pub(super) fn push(&mut self, queued: Queued) {
+        if self.is_empty() {
+            self.peak_bytes = 0;
+        }
         self.push_next(Next::Batch(queued));
+        self.peak_bytes = self.peak_bytes.max(self.bytes);
     }
 
     /// Adds a hole from the next offset to fetch up to `end_offset`. Adjacent holes become one, but a hole that `is_filling` must not grow,
