@@ -2,7 +2,8 @@
 //! a time is the duration since any fixed moment.
 //!
 //! A probe is a request that costs the broker nothing. Its answer is late only if the broker's threads or cores are busy, and then the
-//! answers to all other clients are late too. After a late probe the lane sends small requests with pauses between them.
+//! answers to all other clients are late too. After late probes the lane sends small requests with pauses between them.
+//! The lane tolerates fewer late probes while other producers write to the broker.
 
 use std::time::Duration;
 
@@ -19,9 +20,19 @@ const SMALL_REQUEST_BYTES: usize = 480 << 10;
 /// A probe is late if it takes twice the round trip and this time.
 const TOLERANCE: Duration = Duration::from_millis(2);
 
-/// A late probe raises the strain by `LATE`, a punctual probe lowers it by 1. So the strain grows if more than 2 % of the probes are late.
-const LATE: u32 = 50;
-const MOST_STRAIN: u32 = 200;
+/// A late probe raises the strain by `LATE`.
+const LATE: u32 = 400;
+const MOST_STRAIN: u32 = 4 * LATE;
+
+/// A punctual probe lowers the strain. The strain grows if more than 2 % of the probes are late.
+const RELIEF: u32 = LATE / 50;
+
+/// The same beside other producers: 0.25 %. A pause for garbage collection makes a single probe late, but delays several of their records.
+const SHARED_RELIEF: u32 = LATE / 400;
+
+/// The intervals of the looks for other producers: while the lane knows none, and after it has found some.
+const LOOK_EVERY: Duration = Duration::from_millis(250);
+const SHARED_LOOK_EVERY: Duration = Duration::from_secs(30);
 
 /// Timers would make a shorter pause last longer than the request before it.
 const SHORTEST_PAUSE: Duration = Duration::from_millis(1);
@@ -37,12 +48,23 @@ pub struct BackOff {
     strain: u32,
     in_flight_bytes: usize,
     free_at: Duration,
+    /// The sum of the pauses that were too short for a timer.
+    owed: Duration,
+    is_shared: bool,
+    /// The sum of the high watermarks of other partitions at the last look.
+    others_end: Option<i64>,
+    look_at: Duration,
 }
 
 impl BackOff {
     /// True while the lane appends more slowly than it could. A single late probe is not enough.
     pub fn is_active(&self) -> bool {
         self.strain > LATE
+    }
+
+    /// True if the last look found that other producers write to the broker.
+    pub fn is_shared(&self) -> bool {
+        self.is_shared
     }
 
     /// Notes the time of the first request on a new connection, which may take another way.
@@ -56,9 +78,30 @@ impl BackOff {
         self.round_trip = Some(round_trip);
         self.strain = if took > round_trip.saturating_mul(2).saturating_add(TOLERANCE) {
             (self.strain + LATE).min(MOST_STRAIN)
+        } else if self.is_shared {
+            self.strain.saturating_sub(SHARED_RELIEF)
         } else {
-            self.strain.saturating_sub(1)
+            self.strain.saturating_sub(RELIEF)
         };
+    }
+
+    /// True if a look for other producers is due. The look then counts as begun.
+    pub fn begin_look(&mut self, now: Duration) -> bool {
+        let is_due = now >= self.look_at;
+        if is_due {
+            self.look_at = Duration::MAX;
+        }
+        is_due
+    }
+
+    /// Notes the result of a look: the sum of the high watermarks of the broker's partitions that are not mirrored.
+    pub fn looked(&mut self, others_end: i64, now: Duration) {
+        let before = self.others_end.replace(others_end);
+        self.is_shared = before.is_some_and(|before| before != others_end);
+        self.look_at = now.saturating_add(match self.is_shared {
+            true => SHARED_LOOK_EVERY,
+            false => LOOK_EVERY,
+        });
     }
 
     /// The bytes of backlog for the next request; 0 if the backlog must wait.
@@ -91,7 +134,11 @@ impl BackOff {
         }
         let worked = took.saturating_sub(self.round_trip.unwrap_or_default());
         let pause = (worked.saturating_mul(self.strain) / MOST_STRAIN / 2).min(LONGEST_PAUSE);
+        let pause = pause.saturating_add(std::mem::take(&mut self.owed));
         if pause < SHORTEST_PAUSE {
+            if self.is_shared {
+                self.owed = pause;
+            }
             return None;
         }
         self.free_at = now.saturating_add(pause);
@@ -142,6 +189,54 @@ mod tests {
         // Requests of partitions that keep up must not starve the backlog.
         assert_eq!(lane.answered(0, ms(8), ms(11)), None);
         assert_eq!(lane.request_bytes(ms(12)), bytes);
+    }
+
+    /// A lane whose looks have found these ends of other partitions.
+    fn beside(ends: &[i64]) -> BackOff {
+        let mut lane = after(&[0]);
+        for end in ends {
+            lane.looked(*end, ms(0));
+        }
+        lane
+    }
+
+    #[test]
+    fn rare_late_probes_count_only_while_other_partitions_grow() {
+        for (ends, is_active) in [
+            ([].as_slice(), false),
+            (&[7], false),
+            (&[7, 7], false),
+            (&[7, 9], true),
+            (&[7, 9, 9], false),
+        ] {
+            let mut lane = beside(ends);
+            for probe in 1..=1_000 {
+                lane.probed(ms(if probe % 200 == 0 { 10 } else { 0 }));
+            }
+            assert_eq!(lane.is_active(), is_active, "{ends:?}");
+        }
+    }
+
+    #[test]
+    fn short_pauses_add_up_beside_other_producers() {
+        for (ends, second_pause) in [([7, 7], None), ([7, 9], Some(ms(1)))] {
+            let mut lane = beside(&ends);
+            for _ in 0..4 {
+                lane.probed(ms(9));
+            }
+            assert_eq!(lane.answered(1, ms(1), ms(1)), None);
+            assert_eq!(lane.answered(1, ms(1), ms(2)), second_pause);
+        }
+    }
+
+    #[test]
+    fn looks_do_not_overlap_and_are_rare_once_a_producer_is_found() {
+        for (ends, every) in [([7, 7], LOOK_EVERY), ([7, 9], SHARED_LOOK_EVERY)] {
+            let mut lane = beside(&ends);
+            assert!(!lane.begin_look(every - ms(1)));
+            assert!(lane.begin_look(every));
+            assert!(!lane.begin_look(every * 9));
+        }
     }
 
     #[test]

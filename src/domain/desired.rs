@@ -10,7 +10,7 @@ use super::rescue::is_rescue_topic;
 use crate::domain::align::Shared;
 use crate::domain::state::PartitionState;
 use crate::domain::state_log::PartitionValue;
-use crate::domain::types::TopicId;
+use crate::domain::types::{BrokerId, TopicId, TopicPartition};
 
 /// The topics of one mirror, for the data path.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -19,6 +19,8 @@ pub struct TopicSet {
     pub topics: BTreeMap<Arc<str>, TopicEntry>,
     /// False until the topics were listed once. Until then a missing topic means nothing.
     pub known: bool,
+    /// By destination broker: a sample of the partitions that it leads and that other producers may write to.
+    pub others: BTreeMap<BrokerId, Vec<TopicPartition>>,
 }
 
 impl TopicSet {

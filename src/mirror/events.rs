@@ -27,6 +27,7 @@ pub(super) enum Event {
     Fetched(Box<Ended>),
     Produced(Produced),
     Timed(LaneKey, Option<Duration>),
+    Looked(LaneKey, i64),
     Connected {
         lane: LaneKey,
         connection: Result<Connection, ConnectError>,
@@ -93,6 +94,7 @@ impl Mirror {
             Event::Fetched(ended) => self.fetched(*ended),
             Event::Produced(produced) => self.produced(produced),
             Event::Timed(lane, took) => self.timed(lane, took),
+            Event::Looked(lane, others_end) => self.looked(lane, others_end),
             Event::Connected { lane, connection } => self.connected(lane, connection),
             Event::ProducersRead(answers) => {
                 for (key, generation, entry) in answers {

@@ -119,6 +119,7 @@ pub(super) fn parts(
     let set = TopicSet {
         topics: BTreeMap::from([("t".into(), entry)]),
         known: true,
+        ..TopicSet::default()
     };
     let (topics, sets) = watch::channel(Arc::new(set));
     let (hold, holds) = mpsc::channel(8);

@@ -1,11 +1,12 @@
-//! A mirror that is far behind: from a distant source, and under a limit of bytes.
+//! A mirror that is far behind: from a distant source, under a limit of bytes, and beside other producers.
 
 use std::time::Duration;
 
 use crate::support::daemon::{Daemon, config};
 use crate::support::kafka::{KafkaCluster, shared_pair, unique};
 use crate::support::pairs::proxied_pair;
-use crate::support::producer::{Producer, ProducerOptions, TestRecord, records};
+use crate::support::poll_until;
+use crate::support::producer::{Load, Producer, ProducerOptions, TestRecord, records};
 use crate::support::proxy::{Action, Rule};
 use crate::support::status::reason;
 use crate::support::steps::{arrives, end_of, produce, reconfigure};
@@ -69,4 +70,25 @@ async fn a_limit_explains_the_lag_lets_other_partitions_pass_and_ends_with_a_rel
         reconfigure(&daemon, &limit, "");
         arrives(source, destination, &[&behind]).await;
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_backlog_notices_a_producer_at_the_destination() {
+    let turn = proxied_pair().await;
+    let (source, destination) = (turn.source, turn.destination);
+    let (behind, own) = (filled(source, 1, 500).await, unique("own"));
+    destination.create_topic(&own, 1, 1, &[]).await;
+    let (from, to) = (source.direct_bootstrap(), destination.direct_bootstrap());
+    let load = Load::start(&to, 20, &[(own, 0)]);
+    // The backlog would take longer than any wait of a test.
+    let limit = "[mirror.append]\nmax_bytes_per_second = \"10KiB\"";
+    let daemon = Daemon::start(&config(&from, &to, &[&behind], limit));
+    poll_until("the producer is noticed", async || {
+        let lines = daemon.log_lines_with(&["other producers write to the destination broker"]);
+        lines.first().map(drop).ok_or_else(|| "not yet".into())
+    })
+    .await;
+    reconfigure(&daemon, limit, "");
+    arrives(source, destination, &[&behind]).await;
+    load.stop().await.assert_nothing_failed();
 }

@@ -384,6 +384,7 @@ async fn who_does_not_hold_topics_sees_too_when_the_source_keeps_deletions_for_a
     let (_sets, set) = watch::channel(Arc::new(TopicSet {
         topics: topics.into(),
         known: true,
+        ..TopicSet::default()
     }));
     let (hold, mut asked) = mpsc::channel(16);
     let (_member, _coordinators, states) = coordinators(destination);

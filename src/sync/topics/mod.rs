@@ -5,6 +5,7 @@
 //! run at a time. After a failure the next round comes sooner, and tries again.
 
 mod holding;
+mod others;
 mod recreate;
 mod remembered;
 mod rescue;
@@ -42,6 +43,7 @@ use crate::domain::drill::is_own_canary;
 use crate::domain::recreate::OnDivergence;
 use crate::domain::state::DesiredState;
 use crate::domain::status::with_command;
+use crate::domain::types::{BrokerId, TopicPartition};
 use crate::kafka::backoff::Backoff;
 use crate::kafka::cluster::{ClusterError, Metadata, Topics};
 use crate::sync::context::MirrorContext;
@@ -161,6 +163,7 @@ fn keeper(
         another_source: None,
         sets,
         topics: BTreeMap::new(),
+        others: BTreeMap::new(),
         waiting: VecDeque::new(),
         running: FuturesUnordered::new(),
         steps: 0,
@@ -227,6 +230,7 @@ struct Keeper {
     another_source: Option<String>,
     sets: watch::Sender<Arc<TopicSet>>,
     topics: BTreeMap<Arc<str>, Topic>,
+    others: BTreeMap<BrokerId, Vec<TopicPartition>>,
     waiting: VecDeque<Work>,
     running: FuturesUnordered<BoxFuture<'static, Outcome>>,
     /// How many of `running` are steps.
@@ -420,6 +424,10 @@ impl Keeper {
             }
         }
         self.miss(source);
+        self.others = others::sample(destination, |name| {
+            *name == self.state_topic
+                || (self.topics.contains_key(name) && self.desired(name) != DesiredState::Stopped)
+        });
         self.known = true;
         // The state topic may have asked for something before these topics were known: check it again.
         self.look_at_stopped.get_or_insert_with(Instant::now);
@@ -643,6 +651,7 @@ impl Keeper {
             // A deleted mirror has no work, and that is known. Work is shared out only if the topics of all mirrors are known, and the
             // owners of the state topic's partitions must remove the mirror's records.
             known: self.known || self.deletion.is_seen(),
+            others: self.others.clone(),
         };
         let changed = self.sets.send_if_modified(|sent| {
             let changed = **sent != set;

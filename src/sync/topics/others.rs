@@ -1,0 +1,85 @@
+//! Chooses the partitions of the destination at which a backlog looks for other producers. Must not send requests.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use crate::domain::desired::may_be_mirrored;
+use crate::domain::types::{BrokerId, TopicPartition};
+use crate::kafka::cluster::Metadata;
+
+/// A longer ListOffsets request would itself delay the broker's clients.
+const SAMPLE: usize = 500;
+
+/// The partitions of all topics that are neither internal nor ours, by leader. A leader of many partitions gets an even sample.
+pub(super) fn sample(
+    destination: &Metadata,
+    is_ours: impl Fn(&Arc<str>) -> bool,
+) -> BTreeMap<BrokerId, Vec<TopicPartition>> {
+    let mut led = BTreeMap::<_, Vec<_>>::new();
+    for (name, topic) in &destination.topics {
+        if !may_be_mirrored(name, topic.is_internal) || is_ours(name) {
+            continue;
+        }
+        for (index, partition) in &topic.partitions {
+            if let Some(leader) = partition.leader {
+                led.entry(leader).or_default().push(TopicPartition {
+                    topic: Arc::clone(name),
+                    partition: *index,
+                });
+            }
+        }
+    }
+    for partitions in led.values_mut() {
+        let step = partitions.len().div_ceil(SAMPLE);
+        *partitions = partitions.drain(..).step_by(step).collect();
+    }
+    led
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::domain::types::{LeaderEpoch, TopicId};
+    use crate::kafka::cluster::{PartitionMetadata, TopicMetadata};
+    use crate::wire::error_code::ErrorCode;
+
+    fn topic(leader: Option<i32>, partitions: i32) -> TopicMetadata {
+        let partition = PartitionMetadata {
+            leader: leader.map(BrokerId),
+            leader_epoch: LeaderEpoch(1),
+            replicas: Vec::new(),
+            isr: Vec::new(),
+            error: ErrorCode::NONE,
+        };
+        TopicMetadata {
+            topic_id: TopicId::default(),
+            is_internal: false,
+            error: ErrorCode::NONE,
+            partitions: (0..partitions).map(|p| (p, partition.clone())).collect(),
+        }
+    }
+
+    #[test]
+    fn each_leader_has_a_bounded_sample_of_other_topics() {
+        let topics = [
+            ("__consumer_offsets", topic(Some(1), 50)),
+            ("mirrored", topic(Some(1), 3)),
+            ("leaderless", topic(None, 3)),
+            ("narrow", topic(Some(1), 1)),
+            ("wide", topic(Some(2), 2_000)),
+        ];
+        let metadata = Metadata {
+            topics: topics.map(|(name, topic)| (name.into(), topic)).into(),
+            ..Metadata::default()
+        };
+        let wide = (0..500).map(|n| TopicPartition::new("wide", 4 * n));
+        let wanted = [
+            (BrokerId(1), vec![TopicPartition::new("narrow", 0)]),
+            (BrokerId(2), wide.collect()),
+        ];
+        assert_eq!(
+            sample(&metadata, |name| **name == *"mirrored"),
+            wanted.into()
+        );
+    }
+}
