@@ -8,7 +8,7 @@ from clusters import TOPIC, produce
 from copies import Pair, Result
 from link import Link
 from probes import Probe, consumer, milliseconds, producer
-from processes import DEADLINE, checked, cpu_seconds, end, memory_mib, say, wait_until
+from processes import DEADLINE, checked, cpu_seconds, end, memory_mib, say, stolen_seconds, wait_until
 from protocol import Client, small_batch
 
 # The partitions of each idle topic.
@@ -91,22 +91,27 @@ def beside_a_producer(options, pair, warm_up, copy):
     for _ in range(20_000):
         client.produce("own", 0, batch)
     warm_up()
-    quiet, latencies = [], {}
+    latencies = {label: [] for label in ["no copy", *options.only]}
+    begin, stolen = time.monotonic(), stolen_seconds()
 
     def measure(name):
         # The speed of a shared machine changes within minutes, so each copy has a part of the baseline right before it.
         probe = Probe(producer(port, "own", 200))
         time.sleep(options.seconds / options.runs / len(options.only))
-        quiet.extend(took for _, took in probe.end())
+        latencies["no copy"].append([took for _, took in probe.end()])
         probe = Probe(producer(port, "own", 200))
         result = copy(name)
-        latencies.setdefault(name, []).extend(took for at, took in probe.end() if result.first_at <= at <= result.last_at)
+        latencies[name].append([took for at, took in probe.end() if result.first_at <= at <= result.last_at])
         return result
     ratios(table(options.runs, {name: lambda name=name: measure(name) for name in options.only}))
-    say(f"{'own producer':<22}  median ms   p99 ms   p99 / no copy")
-    for label, some in {"no copy": quiet, **latencies}.items():
-        p99 = milliseconds(some, 0.99)
-        say(f"{label:<22}{milliseconds(some, 0.5):11.1f}{p99:9.1f}{p99 / milliseconds(quiet, 0.99):16.1f}")
+    say(f"{'own producer':<22}  median ms   p99 ms   p99 / no copy   p99 ms of each run")
+    quiet = milliseconds(sum(latencies["no copy"], []), 0.99)
+    for label, runs in latencies.items():
+        median, p99 = (milliseconds(sum(runs, []), share) for share in (0.5, 0.99))
+        each = " ".join(f"{milliseconds(run, 0.99):.1f}" for run in runs)
+        say(f"{label:<22}{median:11.1f}{p99:9.1f}{p99 / quiet:16.1f}   {each}")
+    stolen = (stolen_seconds() - stolen) / (time.monotonic() - begin) / os.cpu_count()
+    say(f"the host stole {100 * stolen:.1f} % of the CPU time; a p99 says little if that is above 1 %")
 
 
 def latency(options, directory):
