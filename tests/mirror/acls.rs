@@ -333,7 +333,7 @@ async fn y17_a_rule_goes_when_it_goes_at_the_source_and_never_one_of_the_destina
     delete(source, None).await;
     wait_looks(&daemon, "ACLs stay as they are").await;
     delete_when_restored(&mut daemon).await;
-    poll_until("it is said what stays", async || {
+    poll_until("the log says that the copied ACL stays", async || {
         let said = daemon.log_lines_with(&["INFO", "copied ACLs stay", "acls=1"]);
         (said.len() == 1)
             .then_some(())

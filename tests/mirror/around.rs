@@ -69,11 +69,9 @@ async fn records_are_kept_after_a_stop_as_the_defaults_of_the_source_have_it() {
     let stop = ["stop", "--mirror", "test", "--topics", &topic, "--yes"];
     done(&mut daemon, &stop).await;
     wait_in(&mut daemon, &topic, 0, "STOPPED").await;
-    poll_until("the topic is given back", async || {
-        let said = daemon.log_lines_with(&["topic has its own configs again", &topic]);
-        (!said.is_empty()).then_some(()).ok_or_else(String::new)
-    })
-    .await;
+    daemon
+        .wait_logged(&["topic has its own configs again", &topic])
+        .await;
     wait_config(destination, &topic, "retention.ms", "-1").await;
     let default = [("log.retention.ms", None)];
     destination
@@ -141,11 +139,9 @@ async fn a_stopped_topic_is_not_deleted_by_another_mirror_until_an_operator_star
     let stop = ["stop", "--mirror", &owner, "--topics", &topic, "--yes"];
     done(&mut daemon, &stop).await;
     let words = format!("truemirror start --mirror {other} --topics {topic}");
-    poll_until("the topic is its owner's", async || {
-        let said = daemon.log_lines_with(&["topic has its own configs again", &topic]);
-        (!said.is_empty()).then_some(()).ok_or_else(String::new)
-    })
-    .await;
+    daemon
+        .wait_logged(&["topic has its own configs again", &topic])
+        .await;
     let end = end_of(destination, &topic).await;
     produce(destination, &topic, 0, &records(2, 7)).await;
     daemon

@@ -5,7 +5,6 @@ use std::time::Duration;
 use crate::support::daemon::{Daemon, config};
 use crate::support::kafka::{KafkaCluster, shared_pair, unique};
 use crate::support::pairs::proxied_pair;
-use crate::support::poll_until;
 use crate::support::producer::{Load, Producer, ProducerOptions, TestRecord, records};
 use crate::support::proxy::{Action, Rule};
 use crate::support::status::reason;
@@ -55,7 +54,7 @@ async fn a_distant_backlog_of_several_topics_is_copied_although_answers_are_lost
 async fn a_limit_explains_the_lag_lets_other_partitions_pass_and_ends_with_a_reload() {
     let (source, destination) = shared_pair().await;
     for table in ["fetch", "append"] {
-        // The backlog would take longer than any wait of a test.
+        // At this limit the backlog takes 500 s.
         let (behind, current) = (filled(source, 1, 500).await, filled(source, 1, 1).await);
         let limit = format!("[mirror.{table}]\nmax_bytes_per_second = \"10KiB\"");
         let (from, to) = (source.bootstrap(), destination.bootstrap());
@@ -80,14 +79,12 @@ async fn a_backlog_notices_a_producer_at_the_destination() {
     destination.create_topic(&own, 1, 1, &[]).await;
     let (from, to) = (source.direct_bootstrap(), destination.direct_bootstrap());
     let load = Load::start(&to, 20, &[(own, 0)]);
-    // The backlog would take longer than any wait of a test.
+    // At this limit the backlog takes 500 s.
     let limit = "[mirror.append]\nmax_bytes_per_second = \"10KiB\"";
     let daemon = Daemon::start(&config(&from, &to, &[&behind], limit));
-    poll_until("the producer is noticed", async || {
-        let lines = daemon.log_lines_with(&["other producers write to the destination broker"]);
-        lines.first().map(drop).ok_or_else(|| "not yet".into())
-    })
-    .await;
+    daemon
+        .wait_logged(&["other producers write to the destination broker"])
+        .await;
     reconfigure(&daemon, limit, "");
     arrives(source, destination, &[&behind]).await;
     load.stop().await.assert_nothing_failed();

@@ -238,11 +238,9 @@ async fn a_config_that_is_refused_at_the_end_takes_no_other_back_from_the_topics
         .proxy()
         .add(Rule::on(INCREMENTAL_ALTER_CONFIGS, refused));
     operator(&mut daemon, "stop", &topic).await;
-    poll_until("it is said what is refused", async || {
-        let said = daemon.log_lines_with(&["WARN", "refuses retention.ms=98765432", &topic]);
-        (!said.is_empty()).then_some(()).ok_or_else(String::new)
-    })
-    .await;
+    daemon
+        .wait_logged(&["WARN", "refuses retention.ms=98765432", &topic])
+        .await;
     wait_in(&mut daemon, &topic, 0, "STOPPED").await;
     wait_has(destination, &topic, &[("compression.type", "gzip")]).await;
     assert_eq!(offset(destination, &group, &topic, 0).await, Some(15));

@@ -87,7 +87,7 @@ async fn the_forecast_is_the_number_of_records_that_a_dead_source_takes_along() 
     open.produce(held_back, 0, &records(5, 3)).await;
     produce(source, held_back, 0, &records(6, 7)).await;
 
-    let printed = poll_until("the forecast has what was written", async || {
+    let printed = poll_until("the forecast counts the produced records", async || {
         let printed = done(&mut daemon, &dry(&[])).await;
         let total = row(&printed, "total");
         (total[1] == "49" && total[3] == "1")

@@ -354,11 +354,7 @@ async fn y12_a_source_that_is_frozen_at_the_start_is_synced_when_it_is_back() {
     commit(source, &group, &[(&topic, 0, 70)], "").await;
     source.pause(1);
     let daemon = start(source, destination, &[&topic], "y12-g");
-    poll_until("the source is missed", async || {
-        let said = daemon.log_lines_with(&["WARN", "cannot be reached"]);
-        (!said.is_empty()).then_some(()).ok_or_else(String::new)
-    })
-    .await;
+    daemon.wait_logged(&["WARN", "cannot be reached"]).await;
     source.resume(1);
     wait_offset(destination, &group, &topic, 70).await;
 }

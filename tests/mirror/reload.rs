@@ -53,17 +53,6 @@ async fn wait_has(daemon: &mut Daemon, name: &str, topics: Option<&[&str]>) {
         .await;
 }
 
-/// Waits until the log says this. The file may be read once more, if it was found changed before the signal came.
-async fn wait_said(daemon: &Daemon, words: &[&str]) {
-    poll_until(&format!("the log has {words:?}"), async || {
-        let found = daemon.log_lines_with(words);
-        (!found.is_empty())
-            .then_some(())
-            .ok_or_else(|| "nothing".into())
-    })
-    .await;
-}
-
 /// How often partitions of mirror "test" have begun to look at their logs. What a lost connection makes them do is not among it.
 async fn begun(daemon: &mut Daemon) -> f64 {
     let labels = [("mirror", "test"), ("cause", "started")];
@@ -93,7 +82,9 @@ async fn mirrors_come_change_and_go_while_the_others_work_on() {
     write(&daemon, &two);
     hang_up(&daemon);
     wait_has(&mut daemon, "second", Some(&[&added])).await;
-    wait_said(&daemon, &["INFO", "configuration reloaded", "second"]).await;
+    daemon
+        .wait_logged(&["INFO", "configuration reloaded", "second"])
+        .await;
     assert!(daemon.metric(at, &[]).await >= started);
     arrives(source, destination, &[&added]).await;
 
@@ -147,12 +138,18 @@ async fn a_configuration_with_faults_changes_nothing_and_what_needs_a_restart_is
         ),
     );
     hang_up(&daemon);
-    wait_said(&daemon, &["ERROR", "not reloaded", "found -1"]).await;
-    wait_said(&daemon, &["ERROR", "not reloaded", "mirror.retry.mx"]).await;
+    daemon
+        .wait_logged(&["ERROR", "not reloaded", "found -1"])
+        .await;
+    daemon
+        .wait_logged(&["ERROR", "not reloaded", "mirror.retry.mx"])
+        .await;
     daemon.wait_metric(reloaded, &[], 0.0).await;
     fs::remove_file(daemon.config_file()).unwrap();
     hang_up(&daemon);
-    wait_said(&daemon, &["ERROR", "not reloaded", "No such file"]).await;
+    daemon
+        .wait_logged(&["ERROR", "not reloaded", "No such file"])
+        .await;
     produce(source, &topic, 0, &records(1, 20)).await;
     arrives(source, destination, &[&topic]).await;
 
@@ -160,7 +157,9 @@ async fn a_configuration_with_faults_changes_nothing_and_what_needs_a_restart_is
     let itself = second_mirror(destination, &topic).replace("127.0.0.1", "localhost");
     write(&daemon, &(good.clone() + &itself));
     hang_up(&daemon);
-    wait_said(&daemon, &["ERROR", "second", "the same cluster"]).await;
+    daemon
+        .wait_logged(&["ERROR", "second", "the same cluster"])
+        .await;
     wait_has(&mut daemon, "second", None).await;
     daemon.wait_metric(reloaded, &[], 1.0).await;
 
@@ -169,7 +168,7 @@ async fn a_configuration_with_faults_changes_nothing_and_what_needs_a_restart_is
         &(good.clone() + "\n[limits]\nmemory = \"64MiB\"\n"),
     );
     hang_up(&daemon);
-    wait_said(&daemon, &["WARN", "restart", "[limits]"]).await;
+    daemon.wait_logged(&["WARN", "restart", "[limits]"]).await;
     produce(source, &topic, 0, &records(2, 20)).await;
     arrives(source, destination, &[&topic]).await;
     assert_eq!(begun(&mut daemon).await, 1.0);
@@ -229,7 +228,9 @@ async fn a_topic_that_is_excluded_later_is_stopped_and_belongs_to_others() {
     for (daemon, name) in sidecars.iter().zip(["one", "other"]) {
         write(daemon, &member(&excluding, name, ""));
         hang_up(daemon);
-        wait_said(daemon, &["INFO", "configuration reloaded"]).await;
+        daemon
+            .wait_logged(&["INFO", "configuration reloaded"])
+            .await;
     }
     let [one, other] = &mut sidecars;
     for daemon in [&mut *one, &mut *other] {
@@ -279,7 +280,9 @@ async fn a_topic_that_the_file_lost_while_nobody_ran_is_left_until_an_operator_s
         &format!("exclude = [{left:?}]\ninclude = "),
     );
     daemon.start_again();
-    wait_said(&daemon, &["INFO", "stay as they are", &left]).await;
+    daemon
+        .wait_logged(&["INFO", "stay as they are", &left])
+        .await;
     produce(source, &left, 0, &records(2, 20)).await;
     produce(source, &kept, 0, &records(2, 20)).await;
     arrives(source, destination, &[&kept]).await;

@@ -2,7 +2,6 @@
 
 use crate::support::daemon::{Daemon, config};
 use crate::support::kafka::{shared_pair, unique};
-use crate::support::poll_until;
 use crate::support::producer::records;
 use crate::support::status::{wait_failed, wait_mirrored};
 use crate::support::steps::{arrives, produce, trim};
@@ -21,11 +20,7 @@ async fn records_that_others_remove_from_a_copy_are_missed_while_it_is_idle() {
         trim(destination, &topic, 60).await;
         if policy == "recreate" {
             let done = "destination topic recreated";
-            poll_until(done, async || {
-                let said = daemon.log_lines_with(&[&topic, done]);
-                (!said.is_empty()).then_some(()).ok_or_else(String::new)
-            })
-            .await;
+            daemon.wait_logged(&[&topic, done]).await;
             wait_mirrored(&mut daemon, &topic, 0).await;
             arrives(source, destination, &[&topic]).await;
             continue;

@@ -201,11 +201,7 @@ async fn its_commands_move_fail_over_go_back_and_undo_what_is_held() {
     other.kill();
     let recreating = text.replace("on_divergence = \"fail\"", "on_divergence = \"recreate\"");
     std::fs::write(daemon.config_file(), &recreating).unwrap();
-    poll_until("the changed file is in force", async || {
-        let said = daemon.log_lines_with(&["configuration reloaded"]);
-        (!said.is_empty()).then_some(()).ok_or_else(String::new)
-    })
-    .await;
+    daemon.wait_logged(&["configuration reloaded"]).await;
     shell.until(&mut daemon, start, "").await;
     wait_in(&mut daemon, TOPIC, 0, "MIRRORING").await;
     arrives(source, destination, &[TOPIC]).await;

@@ -338,12 +338,15 @@ mod long {
         source.start_again(1);
         source.wait_ready().await;
         produce(2).await;
-        poll_until("it is said what stays in use", async || {
-            let kept = daemon.log_lines_with(&["WARN", "the old content stays in use"]);
-            (kept.len() == 1)
-                .then_some(())
-                .ok_or_else(|| format!("{kept:?}"))
-        })
+        poll_until(
+            "a warning says that the old file content stays in use",
+            async || {
+                let kept = daemon.log_lines_with(&["WARN", "the old content stays in use"]);
+                (kept.len() == 1)
+                    .then_some(())
+                    .ok_or_else(|| format!("{kept:?}"))
+            },
+        )
         .await;
 
         // A new pair, and a new password.
@@ -405,11 +408,9 @@ mod long {
         assert_eq!(said.len(), 1, "{said:#?}");
         std::fs::write(&secret, PASSWORD).unwrap();
         // With the wrong one it would not be tried again for 16 s at least; a round that looks for topics comes every 5 s.
-        poll_until("the right password lets it in", async || {
-            let said = daemon.log_lines_with(&["INFO", "cluster answers again", "side=source"]);
-            (!said.is_empty()).then_some(()).ok_or_else(String::new)
-        })
-        .await;
+        daemon
+            .wait_logged(&["INFO", "cluster answers again", "side=source"])
+            .await;
         daemon
             .wait_until("all are MIRRORING", |status| {
                 count(status, "MIRRORING") == 8
@@ -929,10 +930,13 @@ async fn x07_a_missing_right_stops_what_it_is_for_and_heals_when_it_is_granted()
         (topic_errors.contains(topic) && topic_errors.contains(words)) || reasons.contains(words)
     };
     daemon
-        .wait_until("what is missing is said", |status| {
-            said(status, &unread, "TOPIC_AUTHORIZATION_FAILED")
-                && said(status, &unknown, "TOPIC_AUTHORIZATION_FAILED")
-        })
+        .wait_until(
+            "the status names the authorization errors of both topics",
+            |status| {
+                said(status, &unread, "TOPIC_AUTHORIZATION_FAILED")
+                    && said(status, &unknown, "TOPIC_AUTHORIZATION_FAILED")
+            },
+        )
         .await;
     allow(&source, &unread, &[READ]).await;
     allow(&source, &unknown, &[DESCRIBE_CONFIGS]).await;

@@ -492,11 +492,9 @@ async fn a_destination_topic_that_an_operator_has_deleted_or_replaced_is_left_to
     destination.create_topic(&gone, 2, 1, &own).await;
     commit(source, &group, &[(&gone, 0, 5)], "").await;
     topic_command(&mut daemon, "stop", &gone).await;
-    poll_until("it is given back", async || {
-        let said = daemon.log_lines_with(&["truemirror does not restore its configs", &gone]);
-        (!said.is_empty()).then_some(()).ok_or_else(String::new)
-    })
-    .await;
+    daemon
+        .wait_logged(&["truemirror does not restore its configs", &gone])
+        .await;
     wait_in(&mut daemon, &gone, 0, "STOPPED").await;
     assert_eq!(offset(destination, &group, &gone, 0).await, None);
     let configs = destination.describe_config(&ConfigOf::Topic(gone)).await;

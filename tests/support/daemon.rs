@@ -178,6 +178,16 @@ impl Daemon {
         lines
     }
 
+    /// Waits for a log line that contains all of `words`.
+    pub async fn wait_logged(&self, words: &[&str]) {
+        poll_until(&format!("a log line with {words:?}"), async || {
+            (!self.log_lines_with(words).is_empty())
+                .then_some(())
+                .ok_or_else(|| format!("{:#?}", self.warnings()))
+        })
+        .await;
+    }
+
     /// Warnings and errors so far, but for those that are said with reason of a cluster that has just started and has no
     /// coordinator of groups yet, and of brokers and processes that stand still for seconds, as those of a busy machine do.
     pub fn warnings(&self) -> Vec<String> {

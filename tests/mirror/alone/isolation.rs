@@ -171,11 +171,7 @@ async fn a_second_signal_ends_it_at_once(
         })
         .await;
     signal(daemon.pid().unwrap(), "TERM");
-    poll_until("the first signal is heard", async || {
-        let heard = daemon.log_lines_with(&["stopping"]);
-        (!heard.is_empty()).then_some(()).ok_or_else(|| "no".into())
-    })
-    .await;
+    daemon.wait_logged(&["stopping"]).await;
     let (asked, status) = (Instant::now(), daemon.terminate().await);
     destination.resume(frozen);
     // Without the second one it waits for more than eight.
