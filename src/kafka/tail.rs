@@ -10,8 +10,10 @@ use crate::wire::records::Record;
 /// The largest window that [`tail`] returns, in bytes. The last offset is returned whatever its size.
 const TAIL_BYTES: usize = 1 << 20;
 
-/// The windows that [`tail`] tries, in offsets. It takes the next one if a window has too many bytes.
-const TAIL_OFFSETS: [i64; 4] = [1_000, 100, 10, 1];
+/// The windows of [`tail`], in offsets. A start reads a window of every partition, so the usual window is small.
+const USUAL_OFFSETS: i64 = 100;
+const LONG_OFFSETS: i64 = 1_000;
+const SHORT_OFFSETS: i64 = 10;
 
 /// The end of a log, as far back as [`tail`] could read.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -22,8 +24,21 @@ pub struct Tail {
     pub batches: Vec<VisibleBatch>,
 }
 
-/// Reads the last 1,000 offsets before `end`, or fewer if they take more than about 1 MiB, stored or decompressed. Always reads the
-/// last offset. Reads nothing below `floor`, nor below the start of the log.
+impl Tail {
+    /// An estimate of the window's bytes in the log. The first batch counts with its share of offsets in the window.
+    pub fn stored_bytes(&self) -> usize {
+        let share = |batch: &VisibleBatch| {
+            let offsets = |from: i64| usize::try_from(batch.end_offset.saturating_sub(from)).ok();
+            let inside = offsets(batch.base_offset.max(self.from))?;
+            let bytes = batch.size_bytes.saturating_mul(inside);
+            bytes.checked_div(offsets(batch.base_offset)?)
+        };
+        self.batches.iter().filter_map(share).sum()
+    }
+}
+
+/// Reads the last 100 offsets of `range`, or the last 1,000 if those records have fewer than `enough_bytes`. Reads fewer offsets if they
+/// take more than about 1 MiB, stored or decompressed. Always reads the last offset. Reads nothing below the start of the log.
 ///
 /// # Errors
 /// See [`ReadError`].
@@ -31,38 +46,38 @@ pub async fn tail(
     cluster: &Cluster,
     partition: &TopicPartition,
     topic_id: TopicId,
-    floor: i64,
-    end: i64,
+    range: Range<i64>,
+    enough_bytes: usize,
     options: ReadOptions,
 ) -> Result<Tail, ReadError> {
-    let mut floor = floor;
-    for (try_number, back) in TAIL_OFFSETS.into_iter().enumerate() {
-        let mut from = end.saturating_sub(back).max(floor);
-        let last_try = try_number.saturating_add(1) == TAIL_OFFSETS.len();
+    let (floor, end) = (range.start, range.end);
+    let last = |offsets: i64| async move {
+        let mut from = end.saturating_sub(offsets).max(floor).min(end);
+        let any_size = offsets == 1;
         loop {
-            if from >= end {
-                return Ok(Tail {
-                    from: end,
-                    batches: Vec::new(),
-                });
-            }
-            match window(cluster, partition, topic_id, from..end, options, last_try).await {
-                Ok(Some(batches)) => return Ok(Tail { from, batches }),
-                Ok(None) => break,
+            match window(cluster, partition, topic_id, from..end, options, any_size).await {
                 // The log was trimmed meanwhile. The window begins higher in every round, so the loop ends.
                 Err(ReadError::OutOfRange { log_start, .. }) if log_start > from => {
-                    floor = log_start;
-                    from = log_start;
+                    from = log_start.min(end);
                 }
-                Err(error) => return Err(error),
+                read => return Ok(read?.map(|batches| Tail { from, batches })),
             }
         }
+    };
+    if let Some(usual) = last(USUAL_OFFSETS).await? {
+        let records = usual.batches.iter().flat_map(|batch| &batch.records);
+        if usual.from <= floor || records.map(content_bytes).sum::<usize>() >= enough_bytes {
+            return Ok(usual);
+        }
+        return Ok(last(LONG_OFFSETS).await?.unwrap_or(usual));
     }
-    // Not reachable: the last try returns a window of any size, or fails.
-    Ok(Tail {
+    if let Some(short) = last(SHORT_OFFSETS).await? {
+        return Ok(short);
+    }
+    Ok(last(1).await?.unwrap_or(Tail {
         from: end,
         batches: Vec::new(),
-    })
+    }))
 }
 
 /// The first offset that a comparison needs of a range that two logs have from an earlier copy. The last batch with records proves the

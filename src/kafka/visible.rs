@@ -148,8 +148,14 @@ impl VisibleReader {
     }
 
     /// Begins with small answers, for a caller that often needs only a batch or two.
-    pub fn sparing(mut self) -> Self {
-        self.usual_bytes = self.usual_bytes.min(SPARING_BYTES);
+    pub fn sparing(self) -> Self {
+        self.expecting(0)
+    }
+
+    /// Begins with an answer for a range of about so many bytes. A broker fills a larger answer with batches behind the range.
+    pub fn expecting(mut self, bytes: usize) -> Self {
+        let bytes = i32::try_from(bytes).unwrap_or(i32::MAX);
+        self.usual_bytes = self.usual_bytes.min(bytes.saturating_add(SPARING_BYTES));
         self.fetch_bytes = self.usual_bytes;
         self
     }

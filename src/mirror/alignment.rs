@@ -22,6 +22,9 @@ use crate::wire::records::Record;
 /// The time limit for reading one batch.
 const PATIENCE: Duration = Duration::from_secs(5);
 
+/// Equal records of this size at the end of both logs are enough.
+const PROOF_BYTES: usize = 64 << 10;
+
 /// The partition to compare, and what is known of it.
 #[derive(Debug)]
 pub(super) struct Question {
@@ -310,13 +313,15 @@ impl Question {
         compacted: bool,
     ) -> Result<Result<Option<Compared>, AlignFailure>, Unreadable> {
         let end = self.destination_log_end_offset;
+        // A stop looks for the transactions that it has left out, so it reads as far back as it can.
+        let enough_bytes = if self.stops { usize::MAX } else { PROOF_BYTES };
         let options = self.options(false);
         let window = tail(
             &self.destination,
             &self.partition,
             self.destination_topic_id,
-            floor,
-            end,
+            floor..end,
+            enough_bytes,
             options,
         )
         .await
@@ -330,9 +335,12 @@ impl Question {
         if ownership.met_foreign() {
             return Ok(Ok(None));
         }
+        // The first batch of the source may begin far below the window.
+        let source_bytes = window.stored_bytes().saturating_mul(2);
         let destination = window.batches;
         let mut compared = Compared::new(compacted, self.stops, self.shared);
-        let mut source = self.reader(&self.source, window.from);
+        let source = self.reader(&self.source, window.from);
+        let mut source = source.expecting(source_bytes);
         let mut theirs = destination.into_iter();
         while let Some(batch) = source
             .next()

@@ -1,14 +1,19 @@
 //! A mirror that is far behind: from a distant source, under a limit of bytes, and beside other producers.
 
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use crate::support::daemon::{Daemon, config};
 use crate::support::kafka::{KafkaCluster, shared_pair, unique};
 use crate::support::pairs::proxied_pair;
+use crate::support::poll_until;
 use crate::support::producer::{Load, Producer, ProducerOptions, TestRecord, records};
 use crate::support::proxy::{Action, Rule};
 use crate::support::status::reason;
-use crate::support::steps::{arrives, end_of, produce, reconfigure};
+use crate::support::steps::{arrives, end, end_of, produce, reconfigure};
+
+const FETCH: i16 = 1;
 
 /// A topic with so many batches of 10 KB in each partition.
 async fn filled(source: &KafkaCluster, partitions: i32, batches: usize) -> String {
@@ -27,7 +32,6 @@ async fn filled(source: &KafkaCluster, partitions: i32, batches: usize) -> Strin
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_distant_backlog_of_several_topics_is_copied_although_answers_are_lost() {
-    const FETCH: i16 = 1;
     let turn = proxied_pair().await;
     let (source, destination) = (turn.source, turn.destination);
     let topics = [filled(source, 6, 50).await, filled(source, 6, 50).await];
@@ -88,4 +92,42 @@ async fn a_backlog_notices_a_producer_at_the_destination() {
     reconfigure(&daemon, limit, "");
     arrives(source, destination, &[&behind]).await;
     load.stop().await.assert_nothing_failed();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_comparison_after_a_restart_reads_little_of_the_source() {
+    const BACKLOG_BYTES: usize = 2_000 * 800;
+    let turn = proxied_pair().await;
+    let (source, destination) = (turn.source, turn.destination);
+    let topic = unique("compared");
+    source.create_topic(&topic, 1, 1, &[]).await;
+    let options = ProducerOptions::default().codec("none").batches_of(10);
+    let producer = Producer::new(&source.direct_bootstrap(), &options).await;
+    let records = vec![TestRecord::new("", &"x".repeat(800)); 2_000];
+    producer.produce(&topic, 0, &records).await;
+    let (from, to) = (source.bootstrap(), destination.direct_bootstrap());
+    let mut daemon = Daemon::start(&config(&from, &to, &[&topic], ""));
+    arrives(source, destination, &[&topic]).await;
+    end(&mut daemon).await;
+
+    producer.produce(&topic, 0, &records).await;
+    let fetched = Arc::new(AtomicUsize::new(0));
+    let counted = Arc::clone(&fetched);
+    let count = Action::ReplaceAnswer(Arc::new(move |_, _, answer| {
+        // The number of empty answers depends on the time.
+        if answer.len() > 800 {
+            counted.fetch_add(answer.len(), Ordering::Relaxed);
+        }
+    }));
+    source.proxy().add(Rule::on(FETCH, count));
+    daemon.start_again();
+    poll_until("the backlog is copied", async || {
+        let end = end_of(destination, &topic).await;
+        (end == 4_000).then_some(()).ok_or_else(|| end.to_string())
+    })
+    .await;
+    // Kafka's consumer has not read yet. Its answers would count too.
+    let compared = fetched.load(Ordering::Relaxed) - BACKLOG_BYTES;
+    assert!(compared < 400_000, "{compared} bytes");
+    arrives(source, destination, &[&topic]).await;
 }

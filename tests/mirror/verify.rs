@@ -506,17 +506,21 @@ async fn a_batch_above_the_fetch_size_is_read_and_the_tail_gets_shorter_for_it()
     let id = topic_id(&cluster, &topic).await;
     let tp = TopicPartition::new(&topic, 0);
     let options = ReadOptions::new(Lane::Compare, true);
+    let tail_of = async |range| {
+        let read = tail(&cluster, &tp, id, range, usize::MAX, options);
+        read.await.unwrap()
+    };
 
-    let small = tail(&cluster, &tp, id, 0, 1_500, options).await.unwrap();
+    let enough = tail(&cluster, &tp, id, 0..1_500, 100, options);
+    let enough = enough.await.unwrap();
+    assert_eq!(enough.from, 1_400);
+    assert_eq!(offsets(&enough.batches), (1_400..1_500).collect::<Vec<_>>());
+    let small = tail_of(0..1_500).await;
     assert_eq!(small.from, 500);
     assert_eq!(offsets(&small.batches), (500..1_500).collect::<Vec<_>>());
-    let floored = tail(&cluster, &tp, id, 1_400, 1_500, options)
-        .await
-        .unwrap();
+    let floored = tail_of(1_400..1_500).await;
     assert_eq!(floored.from, 1_400);
-    let empty = tail(&cluster, &tp, id, 1_500, 1_500, options)
-        .await
-        .unwrap();
+    let empty = tail_of(1_500..1_500).await;
     assert!(empty.batches.is_empty() && empty.from == 1_500);
 
     let big = TestRecord {
@@ -532,7 +536,7 @@ async fn a_batch_above_the_fetch_size_is_read_and_the_tail_gets_shorter_for_it()
     let last = batches.last().unwrap();
     assert_eq!(last.records[0].value.as_deref(), big.value.as_deref());
     assert!(last.size_bytes > 2_000_000);
-    let tail_of_big = tail(&cluster, &tp, id, 0, 1_501, options).await.unwrap();
+    let tail_of_big = tail_of(0..1_501).await;
     assert_eq!(tail_of_big.from, 1_500);
     assert_eq!(offsets(&tail_of_big.batches), [1_500]);
 
@@ -552,7 +556,7 @@ async fn a_batch_above_the_fetch_size_is_read_and_the_tail_gets_shorter_for_it()
         ),
         "{error}"
     );
-    let trimmed = tail(&cluster, &tp, id, 0, 1_500, options).await.unwrap();
+    let trimmed = tail_of(0..1_500).await;
     assert_eq!(trimmed.from, 700);
     assert_eq!(offsets(&trimmed.batches), (700..1_500).collect::<Vec<_>>());
     let impatient = ReadOptions {
