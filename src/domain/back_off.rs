@@ -3,7 +3,7 @@
 //!
 //! A probe is a request that costs the broker nothing. Its answer is late only if the broker's threads or cores are busy, and then the
 //! answers to all other clients are late too. After late probes the lane sends small requests with pauses between them.
-//! The lane tolerates fewer late probes while other producers write to the broker.
+//! While other producers write to the broker, the lane begins slowly and tolerates fewer late probes.
 
 use std::time::Duration;
 
@@ -30,7 +30,8 @@ const RELIEF: u32 = LATE / 50;
 /// The same beside other producers: 0.25 %. A pause for garbage collection makes a single probe late, but delays several of their records.
 const SHARED_RELIEF: u32 = LATE / 400;
 
-/// The intervals of the looks for other producers: while the lane knows none, and after it has found some.
+/// The intervals of the looks for other producers: after the first look, while the lane knows none, and after it has found some.
+const SECOND_LOOK_AFTER: Duration = Duration::from_millis(20);
 const LOOK_EVERY: Duration = Duration::from_millis(250);
 const SHARED_LOOK_EVERY: Duration = Duration::from_secs(30);
 
@@ -97,10 +98,16 @@ impl BackOff {
     /// Notes the result of a look: the sum of the high watermarks of the broker's partitions that are not mirrored.
     pub fn looked(&mut self, others_end: i64, now: Duration) {
         let before = self.others_end.replace(others_end);
-        self.is_shared = before.is_some_and(|before| before != others_end);
-        self.look_at = now.saturating_add(match self.is_shared {
-            true => SHARED_LOOK_EVERY,
-            false => LOOK_EVERY,
+        let is_shared = before.is_some_and(|before| before != others_end);
+        // When a probe is late, the producers have already waited. So the lane begins slowly, and punctual probes speed it up.
+        if is_shared && !self.is_shared {
+            self.strain = MOST_STRAIN;
+        }
+        self.is_shared = is_shared;
+        self.look_at = now.saturating_add(match (before, is_shared) {
+            (None, _) => SECOND_LOOK_AFTER,
+            (_, false) => LOOK_EVERY,
+            (_, true) => SHARED_LOOK_EVERY,
         });
     }
 
@@ -210,11 +217,24 @@ mod tests {
             (&[7, 9, 9], false),
         ] {
             let mut lane = beside(ends);
+            lane.strain = 0;
             for probe in 1..=1_000 {
                 lane.probed(ms(if probe % 200 == 0 { 10 } else { 0 }));
             }
             assert_eq!(lane.is_active(), is_active, "{ends:?}");
         }
+    }
+
+    #[test]
+    fn a_lane_begins_slowly_beside_other_producers_until_probes_are_punctual() {
+        assert!(!beside(&[7, 7]).is_active());
+        let mut lane = beside(&[7, 9]);
+        assert_eq!(lane.request_bytes(ms(0)), SMALL_REQUEST_BYTES);
+        for _ in 0..1_200 {
+            lane.probed(ms(0));
+        }
+        lane.looked(11, ms(0));
+        assert_eq!(lane.request_bytes(ms(0)), REQUEST_BYTES);
     }
 
     #[test]
@@ -231,8 +251,12 @@ mod tests {
 
     #[test]
     fn looks_do_not_overlap_and_are_rare_once_a_producer_is_found() {
-        for (ends, every) in [([7, 7], LOOK_EVERY), ([7, 9], SHARED_LOOK_EVERY)] {
-            let mut lane = beside(&ends);
+        for (ends, every) in [
+            ([7].as_slice(), SECOND_LOOK_AFTER),
+            (&[7, 7], LOOK_EVERY),
+            (&[7, 9], SHARED_LOOK_EVERY),
+        ] {
+            let mut lane = beside(ends);
             assert!(!lane.begin_look(every - ms(1)));
             assert!(lane.begin_look(every));
             assert!(!lane.begin_look(every * 9));

@@ -77,7 +77,7 @@ impl Mirror {
         if lane.back_off.is_shared() && !was_shared {
             info!(
                 mirror = %self.name, broker = %key.broker,
-                "other producers write to the destination broker; backlogs slow down as soon as it answers late"
+                "other producers write to the destination broker; backlogs slow down while it answers late; mirror.append.back_off = false copies at full speed"
             );
         }
     }
