@@ -178,6 +178,17 @@ class Ends:
             ends.update(client.high_watermarks(self.topic, partitions))
         return ends
 
+    def drop_complete(self, wanted):
+        """True if all partitions have reached their `wanted` ends. Asks about few at a time, and never again about a complete partition:
+        a question about thousands would delay the broker's other clients."""
+        for client, partitions in self.parts:
+            while asked := partitions[:50]:
+                ends = client.high_watermarks(self.topic, asked)
+                partitions[:50] = behind = [partition for partition in asked if ends[partition] < wanted[partition]]
+                if behind:
+                    return False
+        return True
+
 
 def produce(options, source, directory):
     """Appends lines of text to the source topic. They compress like business data."""

@@ -8,11 +8,15 @@ import statistics
 import time
 from pathlib import Path
 
+import memory
 from clusters import KAFKA_JVM, TOPIC, Cluster, make_certificate, produce
 from processes import (DEADLINE, HERE, REPOSITORY, build, checked, cpu_seconds, end, free_ports, memory_mib, say, start,
                        wait_until)
 
 OURS = ["truemirror", "full-speed", "tls"]
+
+# The memory of both brokers and of MirrorMaker 2.
+JAVA_BYTES = 5 << 30
 
 
 @dataclasses.dataclass
@@ -43,15 +47,16 @@ class Result:
 class Pair:
     """A source and a destination."""
 
-    def __init__(self, options, directory, link=None, heap="1g", source_brokers=1):
+    def __init__(self, options, directory, link=None, source_brokers=1, fills=1):
         self.options, self.directory, self.started, self.checked = options, directory, 0, set()
         kafka = Path(checked([REPOSITORY / "tests/kafka/fetch", options.kafka_version]).strip())
         self.programs = build(options)
         self.programs.update(dict.fromkeys(OURS, self.programs["truemirror"]))
         say(f"Kafka {options.kafka_version}, {os.cpu_count()} cores, load {os.getloadavg()[0]:.1f}")
+        self.memory = memory.keep(fills * options.size * (1 + options.brokers) + JAVA_BYTES)
         certificate = make_certificate(directory) if "tls" in options.only else None
-        self.source = Cluster("source", source_brokers, kafka, directory, certificate=certificate, link=link, heap=heap)
-        self.destination = Cluster("destination", options.brokers, kafka, directory, certificate=certificate, heap=heap)
+        self.source = Cluster("source", source_brokers, kafka, directory, certificate=certificate, link=link, heap=options.heap)
+        self.destination = Cluster("destination", options.brokers, kafka, directory, certificate=certificate, heap=options.heap)
         self.source_servers = f"127.0.0.1:{link.port}" if link else self.source.servers
         self.listener_port, self.http_port = free_ports(2)
         self.source.wait()
@@ -86,26 +91,24 @@ class Pair:
         ends = destination.ends(partitions)
         copied = sum(ends.look().values())
         process, log = self.start(name, TOPIC, mirror)
-        begin, first = time.monotonic(), None
+        begin = time.monotonic()
 
         def cpu():
             return cpu_seconds(process.pid), source.cpu(), destination.cpu()
-        while True:
-            # A look at many partitions is work for the broker.
-            time.sleep(max(0.02, partitions / 2000))
-            seen = sum(ends.look().values())
-            now = time.monotonic()
-            if seen > copied and first is None:
-                first = (now, seen, cpu())
-            if seen >= total:
-                break
-            assert process.poll() is None, f"{name} ended after {seen} of {total} records; see {log}"
-            assert now - begin < DEADLINE, f"{name} copied {seen} of {total} records in {DEADLINE} s; see {log}"
-        last_cpu, peak = cpu(), memory_mib(process.pid)
-        first_at, first_seen, first_cpu = first
+
+        def wait(pause):
+            assert process.poll() is None, f"{name} ended before the end of its copy; see {log}"
+            assert time.monotonic() - begin < DEADLINE, f"{name} did not end its copy in {DEADLINE} s; see {log}"
+            time.sleep(pause)
+        while (first_seen := sum(ends.look().values())) == copied:
+            wait(max(0.02, partitions / 4000))
+        first_at, first_cpu = time.monotonic(), cpu()
+        while not ends.drop_complete(wanted):
+            wait(0.02)
+        now, last_cpu, peak = time.monotonic(), cpu(), memory_mib(process.pid)
         assert first_seen < total, f"{name} was too quick to be measured; raise --size"
         end(process, 15)
-        found = ends.look()
+        found = destination.ends(partitions).look()
         assert found == wanted, f"{name}: the destination ends at {found}, the source at {wanted}"
         # The records of the first look came before the clock was started.
         gigabytes = self.topic.bytes * (total - first_seen) / total / 1e9

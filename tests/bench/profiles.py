@@ -72,7 +72,7 @@ def catch_up(options, directory):
 
 def outage(options, directory):
     assert not {"limit", "mm2"} & set(options.only), "only truemirror can continue this copy; remove limit and mm2 from --only"
-    pair = Pair(options, directory)
+    pair = Pair(options, directory, fills=2 + options.runs * len(options.only))
     pair.source.create_topic(TOPIC, options.partitions, 1)
     pair.destination.create_topic(TOPIC, options.partitions, options.brokers)
 
@@ -142,7 +142,7 @@ def latency(options, directory):
 
 
 def idle(options, directory):
-    pair = Pair(options, directory, heap="3g", source_brokers=options.brokers)
+    pair = Pair(options, directory, source_brokers=options.brokers)
     topics = [f"idle-{number}" for number in range(max(1, options.partitions // WIDTH))]
     count = len(topics) * WIDTH
     clients, batch, begin = {port: Client(port) for port in pair.source.ports}, small_batch(), time.monotonic()
