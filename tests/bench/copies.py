@@ -15,9 +15,6 @@ from processes import (DEADLINE, HERE, REPOSITORY, build, checked, cpu_seconds, 
 
 OURS = ["truemirror", "full-speed", "tls"]
 
-# The memory of both brokers and of MirrorMaker 2.
-JAVA_BYTES = 5 << 30
-
 
 @dataclasses.dataclass
 class Result:
@@ -53,10 +50,13 @@ class Pair:
         self.programs = build(options)
         self.programs.update(dict.fromkeys(OURS, self.programs["truemirror"]))
         say(f"Kafka {options.kafka_version}, {os.cpu_count()} cores, load {os.getloadavg()[0]:.1f}")
-        self.memory = memory.keep(fills * options.size * (1 + options.brokers) + JAVA_BYTES)
+        heap = f"{options.heap}g"
+        # MirrorMaker 2 and the other clients get 3 GiB.
+        java_bytes = (options.heap * (source_brokers + options.brokers) + 3) << 30
+        self.memory = memory.keep(fills * options.size * (1 + options.brokers) + java_bytes)
         certificate = make_certificate(directory) if "tls" in options.only else None
-        self.source = Cluster("source", source_brokers, kafka, directory, certificate=certificate, link=link, heap=options.heap)
-        self.destination = Cluster("destination", options.brokers, kafka, directory, certificate=certificate, heap=options.heap)
+        self.source = Cluster("source", source_brokers, kafka, directory, certificate=certificate, link=link, heap=heap)
+        self.destination = Cluster("destination", options.brokers, kafka, directory, certificate=certificate, heap=heap)
         self.source_servers = f"127.0.0.1:{link.port}" if link else self.source.servers
         self.listener_port, self.http_port = free_ports(2)
         self.source.wait()
