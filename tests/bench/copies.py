@@ -96,15 +96,14 @@ class Pair:
         def cpu():
             return cpu_seconds(process.pid), source.cpu(), destination.cpu()
 
-        def wait(pause):
+        def is_running():
             assert process.poll() is None, f"{name} ended before the end of its copy; see {log}"
-            assert time.monotonic() - begin < DEADLINE, f"{name} did not end its copy in {DEADLINE} s; see {log}"
-            time.sleep(pause)
-        while (first_seen := sum(ends.look().values())) == copied:
-            wait(max(0.02, partitions / 4000))
+            return True
+        first_seen = copied + wait_until(f"the first record of {name} (see {log})", DEADLINE,
+                                         lambda: is_running() and sum(ends.look().values()) - copied, max(0.02, partitions / 4000))
         first_at, first_cpu = time.monotonic(), cpu()
-        while not ends.drop_complete(wanted):
-            wait(0.02)
+        wait_until(f"the copy of {name} (see {log})", int(DEADLINE - (first_at - begin)),
+                   lambda: is_running() and ends.drop_complete(wanted), 0.02)
         now, last_cpu, peak = time.monotonic(), cpu(), memory_mib(process.pid)
         assert first_seen < total, f"{name} was too quick to be measured; raise --size"
         end(process, 15)

@@ -109,10 +109,12 @@ def free_ports(count):
 
 
 def wait_until(what, seconds, done, pause):
+    """Returns the first true result of `done`."""
     until = time.monotonic() + seconds
-    while not done():
+    while not (result := done()):
         assert time.monotonic() < until, f"{what}: not ready within {seconds} s"
         time.sleep(pause)
+    return result
 
 
 def checked(arguments):
