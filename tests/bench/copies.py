@@ -166,7 +166,7 @@ acks = {'"all"' if options.acks == "all" else 1}
     def configure_mm2(self, topics):
         options, config = self.options, self.directory / f"{self.mirror}.properties"
         words = {"source": self.mirror, "source_servers": self.source_servers, "destination_servers": self.destination.servers,
-                 "topic": topics, "tasks": options.mm2_tasks, "batch_bytes": options.batch_bytes, "codec": options.codec,
+                 "topic": topics, "tasks": options.mm2_tasks, "codec": options.codec,
                  "acks": options.acks, "idempotence": "true" if options.acks == "all" else "false",
                  "replication_factor": options.brokers}
         config.write_text(re.sub(r"\{(\w+)\}", lambda found: str(words[found[1]]), (HERE / "mm2.properties").read_text()))
