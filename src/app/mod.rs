@@ -32,6 +32,7 @@ use crate::kafka::dial::Secured;
 use crate::kafka::group::{
     GroupError, GroupHandle, GroupMember, GroupOptions, Identity, StateTopicName, Wanted,
 };
+use crate::kafka::random::random;
 use crate::metrics::Metrics;
 use crate::security::{FileFault, TlsServer, Told, Users};
 use crate::server::{self, Forecasts, ListenerOptions, ListenerSecurity, MirrorService};
@@ -510,7 +511,7 @@ fn start_coordinators(
         group: group.clone(),
         created_after,
         sidecar: Arc::clone(&identity.sidecar_id),
-        incarnation: format!("{:016x}", rand::random::<u64>()).into(),
+        incarnation: format!("{:016x}", random::<u64>()).into(),
         address: identity.advertised.to_string().into(),
         request_timeout: config.destination.connection.request_timeout,
         to_peers: house.to_peers.clone(),

@@ -14,6 +14,7 @@ use crate::domain::error_chain::chain;
 use crate::domain::shard::{Draft, Shard};
 use crate::domain::state_log::{CoordinatorValue, StateKey, StateRecord, StateValue};
 use crate::kafka::backoff::Backoff;
+use crate::kafka::random::random;
 
 /// Interval of the coordinator record. It keeps the producer known to the broker, which forgets a producer one day after its last
 /// record by default.
@@ -110,7 +111,7 @@ impl Actor {
             }
             tokio::select! {
                 () = stop.cancelled() => return,
-                () = sleep(RETRIES.pause(failures, rand::random())) => {}
+                () = sleep(RETRIES.pause(failures, random())) => {}
             }
         }
     }

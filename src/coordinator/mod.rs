@@ -70,6 +70,7 @@ use crate::kafka::cluster::Cluster;
 use crate::kafka::dial::Secured;
 use crate::kafka::group::{GroupHandle, Membership};
 use crate::kafka::peer::Peers;
+use crate::kafka::random::random;
 use crate::metrics::Metrics;
 
 /// Maximum number of requests that wait for one state partition.
@@ -472,7 +473,7 @@ impl Coordinators {
                         }
                         said = Some(words);
                     }
-                    sleep(RETRIES.pause(failures, rand::random())).await;
+                    sleep(RETRIES.pause(failures, random())).await;
                 }
             }
         };

@@ -9,7 +9,6 @@ use std::time::Duration;
 use futures::StreamExt;
 use kafka_protocol::messages::MetadataRequest;
 use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
-use rand::seq::SliceRandom;
 use tokio::sync::{Notify, watch};
 use tokio::time::sleep;
 use tokio_util::sync::{CancellationToken, DropGuard};
@@ -23,6 +22,7 @@ use super::dial::Secured;
 pub use super::leaders::{Leaders, Metadata, Node, PartitionMetadata, TopicMetadata};
 use super::pool::{Key, Pool, PoolOptions};
 pub use super::pool::{Lane, cluster_id_of};
+use super::random::{random, shuffle};
 use crate::config;
 use crate::domain::types::{BrokerId, LeaderEpoch, TopicPartition};
 use crate::wire::api::admin::text;
@@ -402,8 +402,8 @@ impl Inner {
         if let Some(open) = standing.filter_map(|(key, _)| self.pool.open(*key)).next() {
             return Ok(open);
         }
-        known.shuffle(&mut rand::rng());
-        bootstrap.shuffle(&mut rand::rng());
+        shuffle(&mut known);
+        shuffle(&mut bootstrap);
         let tried = known.len() + bootstrap.len();
         // Known brokers and bootstrap servers take turns. If the whole cluster has moved, all known addresses are dead, and only a
         // bootstrap name leads to the new ones.
@@ -541,7 +541,7 @@ async fn keep_fresh(inner: Arc<Inner>, stop: CancellationToken) {
                 };
                 failures = failures.saturating_add(1);
                 debug!(side = %inner.options.side, failures, error = %error, "metadata not refreshed");
-                sleep(inner.options.backoff.pause(failures, rand::random())).await;
+                sleep(inner.options.backoff.pause(failures, random())).await;
             }
             sleep(REFRESH_SPACING).await;
         }

@@ -1,11 +1,11 @@
 //! Incremental fetch sessions (KIP-227): a request contains only the partitions that changed since the last one. Must not decide
 //! what to fetch.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::HashSet;
 use std::sync::Arc;
 
 use indexmap::IndexMap;
-use rustc_hash::FxBuildHasher;
+use rustc_hash::{FxBuildHasher, FxHashMap};
 
 use crate::domain::types::{LeaderEpoch, TopicId, TopicPartition};
 use crate::wire::api::fetch::{FetchPartition, FetchRequest, FetchTopic, ForgottenTopic};
@@ -49,7 +49,7 @@ pub struct FetchSession {
     id: i32,
     epoch: i32,
     sent: IndexMap<TopicPartition, Wanted, FxBuildHasher>,
-    names: HashMap<TopicId, Arc<str>>,
+    names: FxHashMap<TopicId, Arc<str>>,
 }
 
 impl FetchSession {
@@ -85,7 +85,7 @@ impl FetchSession {
                 .insert(one.topic_id, Arc::clone(&one.partition.topic));
             self.sent.insert(one.partition.clone(), one.clone());
         }
-        let mut forgotten: HashMap<Arc<str>, ForgottenTopic> = HashMap::new();
+        let mut forgotten: FxHashMap<Arc<str>, ForgottenTopic> = FxHashMap::default();
         // If the session has no more partitions than `wanted`, it has none to forget. Mostly nothing has changed.
         if self.sent.len() > wanted.len() {
             let now: HashSet<&TopicPartition> = wanted.iter().map(|one| &one.partition).collect();

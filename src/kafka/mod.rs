@@ -26,6 +26,7 @@ pub mod offsets;
 pub mod peer;
 mod pool;
 pub mod quotas;
+pub(crate) mod random;
 pub mod read_error;
 mod refusals;
 pub mod share_offsets;

@@ -18,6 +18,7 @@ use zeroize::Zeroizing;
 
 use super::connect::{Address, BoxStream, Connect as _, TcpConnector};
 use super::errors::TokenError;
+use super::random::random;
 use super::refusals::PAUSES;
 use super::token_command;
 use super::words::printable;
@@ -169,7 +170,7 @@ impl TokenSource {
             Err(error) => {
                 let (refusals, pause) = if error.is_refusal() {
                     let refusals = refused_before.saturating_add(1);
-                    (refusals, PAUSES.pause(refusals, rand::random()))
+                    (refusals, PAUSES.pause(refusals, random()))
                 } else {
                     (refused_before, FAILED_FOR)
                 };

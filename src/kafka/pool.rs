@@ -1,12 +1,12 @@
 //! Keeps a connection for each broker and lane. Connects at the first use, and again after a connection broke, with growing pauses.
 //! Must not know metadata, nor which broker to ask.
 
-use std::collections::HashMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
 use kafka_protocol::messages::MetadataRequest;
+use rustc_hash::FxHashMap;
 use tokio::time::{Instant, sleep_until};
 use tokio_util::task::TaskTracker;
 use tracing::debug;
@@ -15,6 +15,7 @@ use super::backoff::Backoff;
 use super::connect::{Address, Connect, ConnectError};
 use super::connection::{Connection, ConnectionOptions, RequestError};
 use super::dial::Secured;
+use super::random::random;
 use crate::domain::types::BrokerId;
 
 /// The purpose of a connection. A broker handles the requests of one connection in order. A long poll, or a Produce that waits for
@@ -119,7 +120,7 @@ impl Slot {
 }
 
 pub(super) struct Pool {
-    slots: Mutex<HashMap<Key, Arc<Slot>>>,
+    slots: Mutex<FxHashMap<Key, Arc<Slot>>>,
     connector: Arc<dyn Connect>,
     options: PoolOptions,
     tasks: TaskTracker,
@@ -139,7 +140,7 @@ impl Pool {
         }
     }
 
-    fn slots(&self) -> MutexGuard<'_, HashMap<Key, Arc<Slot>>> {
+    fn slots(&self) -> MutexGuard<'_, FxHashMap<Key, Arc<Slot>>> {
         self.slots.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -190,7 +191,7 @@ impl Pool {
             }
             Err(error) => {
                 dialing.failures = dialing.failures.saturating_add(1);
-                let pause = self.options.backoff.pause(dialing.failures, rand::random());
+                let pause = self.options.backoff.pause(dialing.failures, random());
                 dialing.not_before = Some(Instant::now() + pause);
                 dialing.last = Some(error.clone());
                 debug!(%address, failures = dialing.failures, ?pause, %error, "cannot connect");

@@ -16,6 +16,7 @@ use super::backoff::Backoff;
 use super::cluster::{Cluster, Lane, Topics};
 use super::connection::Connection;
 use super::offsets::{OffsetKind, list_offsets};
+use super::random::random;
 pub use super::read_error::{ReadError, TransientError, may_pass};
 use crate::domain::aborted::Aborted;
 use crate::domain::types::{
@@ -372,7 +373,7 @@ impl VisibleReader {
                 other => self.refresh(deadline).await?.unwrap_or(other),
             };
             debug!(partition = %self.partition, position = self.position, %error, "not read yet");
-            let pause = backoff.pause(setbacks, rand::random());
+            let pause = backoff.pause(setbacks, random());
             setbacks = setbacks.saturating_add(1);
             if Instant::now() + pause >= deadline {
                 return Err(ReadError::Unavailable {

@@ -1,9 +1,11 @@
 //! Lanes to the destination brokers. A lane is one connection, on which Produce requests of many partitions are in flight. Must not decide
 //! where a batch belongs; the append machine of its partition has done that.
 
-use std::collections::{BTreeSet, HashMap, VecDeque};
+use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
+
+use rustc_hash::FxHashMap;
 
 use super::partition::{Partition, PartitionKey};
 use super::queue::Next;
@@ -106,7 +108,7 @@ pub(super) struct Sent {
 /// A request under construction: at most one batch per partition, as the protocol wants it.
 #[derive(Debug, Default)]
 pub(super) struct RequestDraft {
-    topics: HashMap<Arc<str>, TopicProduceData>,
+    topics: FxHashMap<Arc<str>, TopicProduceData>,
     pub(super) sent: Vec<Sent>,
     pub(super) bytes: usize,
     /// The part of `bytes` that belongs to partitions with a backlog.
@@ -175,7 +177,8 @@ pub(super) struct Outcome {
 
 /// Sorts a response by what was sent. A partition that the response leaves out has an unknown outcome.
 pub(super) fn outcomes(sent: &[Sent], response: ProduceResponse) -> Vec<Outcome> {
-    let mut answers: HashMap<(Arc<str>, TopicId, i32), PartitionProduceResponse> = HashMap::new();
+    let mut answers: FxHashMap<(Arc<str>, TopicId, i32), PartitionProduceResponse> =
+        FxHashMap::default();
     for topic in response.responses {
         let (name, id) = (topic.name, topic.topic_id);
         for partition in topic.partition_responses {

@@ -1,9 +1,10 @@
 //! The memory for records between fetch and acknowledged append. Each destination broker has a share, so that a slow broker does not take
 //! the memory of the others. Must not know what the bytes are.
 
-use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
+
+use rustc_hash::FxHashMap;
 
 use crate::domain::types::BrokerId;
 
@@ -11,7 +12,7 @@ use crate::domain::types::BrokerId;
 #[derive(Debug)]
 pub(super) struct Budget {
     total_bytes: Arc<AtomicUsize>,
-    pools: HashMap<BrokerId, Arc<AtomicUsize>>,
+    pools: FxHashMap<BrokerId, Arc<AtomicUsize>>,
     /// Bytes for brokers that lead no partition any more. They take up memory until the last of them is freed.
     left: Vec<Arc<AtomicUsize>>,
     serial: u64,
@@ -38,7 +39,7 @@ impl Budget {
     pub(super) fn new(total_bytes: Arc<AtomicUsize>) -> Self {
         Self {
             total_bytes,
-            pools: HashMap::new(),
+            pools: FxHashMap::default(),
             left: Vec::new(),
             serial: 0,
         }
@@ -46,7 +47,7 @@ impl Budget {
 
     /// Sets the destination brokers that lead partitions of this mirror now.
     pub(super) fn set_brokers(&mut self, brokers: impl IntoIterator<Item = BrokerId>) {
-        let mut pools: HashMap<BrokerId, Arc<AtomicUsize>> = HashMap::new();
+        let mut pools: FxHashMap<BrokerId, Arc<AtomicUsize>> = FxHashMap::default();
         for broker in brokers {
             let pool = self.pools.remove(&broker).unwrap_or_default();
             pools.insert(broker, pool);

@@ -18,6 +18,7 @@ use crate::domain::partition::{After, Failure, Life, Next, Scene, WayOut};
 use crate::domain::shard::PartitionWrite;
 use crate::domain::state::{DesiredState, PartitionState};
 use crate::domain::state_log::{Doubts, MirrorPartition, PartitionValue};
+use crate::kafka::random::random;
 
 /// The pause before a failed write of a state is repeated.
 pub(super) const WRITE_PAUSE: Duration = Duration::from_millis(200);
@@ -163,7 +164,7 @@ impl Mirror {
             return;
         }
         let now = Instant::now();
-        let way_out = WayOut::of_recorded(value.retry_attempt, &policy, now, rand::random());
+        let way_out = WayOut::of_recorded(value.retry_attempt, &policy, now, random());
         let reason = value
             .error_message
             .as_deref()

@@ -45,7 +45,7 @@ mod verifying;
 mod watching;
 
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, BTreeSet, BinaryHeap, HashMap, HashSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, BinaryHeap, HashSet, VecDeque};
 use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
 use std::time::Duration;
@@ -54,7 +54,7 @@ use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt, StreamExt};
 use indexmap::IndexMap;
-use rustc_hash::FxBuildHasher;
+use rustc_hash::{FxBuildHasher, FxHashMap};
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::CancellationToken;
@@ -201,7 +201,7 @@ struct Mirror {
     fetchers: BTreeMap<FetcherKey, FetcherSeat>,
     next_fetch_lane: u16,
     eager_fetchers: BTreeSet<FetcherKey>,
-    lanes: HashMap<LaneKey, ProduceLane>,
+    lanes: FxHashMap<LaneKey, ProduceLane>,
     eager_lanes: BTreeSet<LaneKey>,
     budget: Budget,
     fetch_pace: Paced,
@@ -263,7 +263,7 @@ impl Mirror {
             fetchers: BTreeMap::new(),
             next_fetch_lane: 0,
             eager_fetchers: BTreeSet::new(),
-            lanes: HashMap::new(),
+            lanes: FxHashMap::default(),
             eager_lanes: BTreeSet::new(),
             held_bytes: HeldBytes::default(),
             empties: Empties::default(),

@@ -1,11 +1,11 @@
 //! Asks destination leaders for the ends of their logs and for our producers. There is one request for each broker, so that a thousand
 //! partitions cost a few requests. Must not decide what the answers mean.
 
-use std::collections::HashMap;
 use std::time::Duration;
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
+use rustc_hash::FxHashMap;
 
 use super::Event;
 use super::partition::PartitionKey;
@@ -46,8 +46,8 @@ struct ProducerWanted {
 /// The questions that are not sent yet.
 #[derive(Debug, Default)]
 pub(super) struct Reads {
-    ends: HashMap<BrokerId, Vec<EndWanted>>,
-    producers: HashMap<BrokerId, Vec<ProducerWanted>>,
+    ends: FxHashMap<BrokerId, Vec<EndWanted>>,
+    producers: FxHashMap<BrokerId, Vec<ProducerWanted>>,
 }
 
 impl Reads {

@@ -19,6 +19,7 @@ use crate::domain::state::DesiredState;
 use crate::domain::state_log::Divergence;
 use crate::domain::status::with_command;
 use crate::domain::types::TopicPartition;
+use crate::kafka::random::random;
 
 impl Mirror {
     pub(super) fn take_topics(&mut self) {
@@ -232,7 +233,7 @@ impl Mirror {
         let reason = with_command(&reason, &self.name, &partition.name.topic);
         let attempt = partition.attempts;
         let now = Instant::now();
-        let way_out = WayOut::of_new(cause, attempt, &policy, now, rand::random());
+        let way_out = WayOut::of_new(cause, attempt, &policy, now, random());
         if !matches!(cause, Cause::Topic { .. }) {
             partition.attempts = attempt.saturating_add(1);
         }

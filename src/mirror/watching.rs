@@ -1,8 +1,7 @@
 //! The regular checks of a mirror: leaders that move, partitions that stall, watermarks that rise. Must not fetch or append.
 
-use std::collections::HashMap;
-
 use futures::FutureExt;
+use rustc_hash::FxHashMap;
 use tokio::time::Instant;
 
 use super::partition::{Partition, PartitionKey};
@@ -137,7 +136,7 @@ impl Mirror {
 
     /// Asks for the high watermark of partitions whose appended records may not be replicated yet.
     pub(super) fn ask_watermarks(&mut self, keys: &[PartitionKey]) {
-        let mut wanted: HashMap<BrokerId, Vec<_>> = HashMap::new();
+        let mut wanted: FxHashMap<BrokerId, Vec<_>> = FxHashMap::default();
         for (key, partition) in self.among(keys) {
             if let Some((broker, _)) = partition.leader
                 && partition.life.has_work()
@@ -169,7 +168,7 @@ impl Mirror {
 
     /// Asks each destination broker where the logs that it leads start. Retention or another program may have removed records there.
     pub(super) fn ask_starts(&mut self) {
-        let mut wanted: HashMap<BrokerId, Vec<_>> = HashMap::new();
+        let mut wanted: FxHashMap<BrokerId, Vec<_>> = FxHashMap::default();
         for (key, partition) in &self.partitions {
             if let Some((broker, _)) = partition.leader.filter(|_| partition.is_copied()) {
                 let name = partition.name.clone();

@@ -29,6 +29,7 @@ use crate::kafka::acls::{
 use crate::kafka::backoff::Backoff;
 use crate::kafka::cluster::Lane;
 use crate::kafka::connection::Connection;
+use crate::kafka::random::random;
 use crate::wire::error_code::ErrorCode;
 
 /// How long brokers may take to apply a created or removed ACL. Each broker learns of it separately.
@@ -58,7 +59,7 @@ impl MirrorContext {
     pub(super) async fn standing(&self, now_ms: i64) -> Result<Standing, AclError> {
         let timeout = self.request_timeout;
         let connection = self.destination.any(Lane::Control).await?;
-        let group = probe_group(rand::random());
+        let group = probe_group(random());
         let rule = probe(&group);
         match describe_acls_like(&connection, &rule, false, timeout).await {
             Err(error) if error.code() == Some(ErrorCode::CLUSTER_AUTHORIZATION_FAILED) => {
@@ -202,6 +203,6 @@ pub(super) async fn wait_for_rules(
             )));
         }
         looks = looks.saturating_add(1);
-        sleep(LOOKS.pause(looks, rand::random())).await;
+        sleep(LOOKS.pause(looks, random())).await;
     }
 }

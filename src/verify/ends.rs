@@ -11,6 +11,7 @@ use crate::domain::types::{BrokerId, LeaderEpoch, TopicPartition};
 use crate::kafka::backoff::Backoff;
 use crate::kafka::cluster::{Cluster, Lane, Topics};
 use crate::kafka::offsets::{OffsetKind, PartitionFault, list_offsets};
+use crate::kafka::random::random;
 use crate::kafka::visible::may_pass;
 
 /// The ends of one log.
@@ -58,7 +59,7 @@ pub async fn read_ends(
                 }
             }
         }
-        let pause = backoff.pause(rounds, rand::random());
+        let pause = backoff.pause(rounds, random());
         rounds = rounds.saturating_add(1);
         if failed.is_empty() || Instant::now() + pause >= deadline {
             settled.extend(failed.into_iter().map(|(tp, words)| (tp, Err(words))));

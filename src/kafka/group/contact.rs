@@ -12,6 +12,7 @@ use super::calls::{CallError, MemberError};
 use super::{GroupError, GroupMember, until};
 use crate::domain::error_chain::chain;
 use crate::kafka::connection::{Connection, Pending};
+use crate::kafka::random::random;
 use crate::wire::error_code::ErrorCode;
 use crate::wire::schema::Request;
 
@@ -194,7 +195,7 @@ impl GroupMember {
     }
 
     pub(super) async fn pause(&self, failures: u32) {
-        let pause = self.options.backoff.pause(failures, rand::random());
+        let pause = self.options.backoff.pause(failures, random());
         if !pause.is_zero() {
             sleep(pause).await;
         }

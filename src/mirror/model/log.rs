@@ -1,9 +1,10 @@
 //! The log of one partition as a broker keeps it: offsets, epochs, producers, transactions. Must not know requests.
 
-use std::collections::{BTreeMap, HashMap, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
 
 use bytes::{BufMut, Bytes, BytesMut};
+use rustc_hash::FxHashMap;
 
 use crate::domain::types::{BatchHeader, Codec, LeaderEpoch, ProducerEpoch, ProducerId};
 use crate::wire::batch::{Batches, RawBatch};
@@ -39,7 +40,7 @@ pub(super) struct Log {
     pub(super) start: i64,
     /// Up to here, exclusive, the log is replicated.
     pub(super) high_watermark: i64,
-    pub(super) producers: HashMap<ProducerId, Producer>,
+    pub(super) producers: FxHashMap<ProducerId, Producer>,
     /// First offsets of open transactions.
     pub(super) open: BTreeMap<ProducerId, i64>,
     /// Aborted transactions: the producer, the first offset, and the offset of the marker.
@@ -253,7 +254,7 @@ impl Log {
     }
 }
 
-fn remember(producers: &mut HashMap<ProducerId, Producer>, header: &BatchHeader) {
+fn remember(producers: &mut FxHashMap<ProducerId, Producer>, header: &BatchHeader) {
     let new = || Producer {
         epoch: header.producer_epoch,
         last_sequence: None,

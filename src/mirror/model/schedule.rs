@@ -11,6 +11,7 @@ use super::World;
 use crate::domain::shard::TopicChange;
 use crate::domain::state::PartitionState;
 use crate::kafka::cluster::Side;
+use crate::kafka::random::seeded_runtime;
 
 /// Schedules of an ordinary run; `TRUEMIRROR_SCHEDULES` says another number.
 const SCHEDULES: u64 = 2_000;
@@ -182,8 +183,7 @@ fn a_copy_never_differs_and_every_partition_reaches_what_is_wanted() {
     };
     let schedules = number("TRUEMIRROR_SCHEDULES").unwrap_or(SCHEDULES);
     let fails = |seed: &u64| {
-        let mut runtime = tokio::runtime::Builder::new_current_thread();
-        let runtime = runtime.enable_time().start_paused(true).build().unwrap();
+        let runtime = seeded_runtime(*seed);
         catch_unwind(AssertUnwindSafe(|| runtime.block_on(schedule(*seed)))).is_err()
     };
     let cores = std::thread::available_parallelism().unwrap().get();

@@ -46,6 +46,7 @@ use crate::domain::status::with_command;
 use crate::domain::types::{BrokerId, TopicPartition};
 use crate::kafka::backoff::Backoff;
 use crate::kafka::cluster::{ClusterError, Metadata, Topics};
+use crate::kafka::random::random;
 use crate::sync::context::MirrorContext;
 use crate::sync::groups::LastRound;
 use crate::sync::read_only::ReadOnly;
@@ -622,7 +623,7 @@ impl Keeper {
     fn try_again_soon(&mut self) {
         self.needs_retry = true;
         let failures = self.retried_rounds.saturating_add(1);
-        let soon = Instant::now() + RETRIES.pause(failures, rand::random());
+        let soon = Instant::now() + RETRIES.pause(failures, random());
         self.next_round = self.next_round.map(|round| round.min(soon));
     }
 

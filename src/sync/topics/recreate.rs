@@ -25,6 +25,7 @@ use crate::domain::types::{LeaderEpoch, TopicId, TopicPartition};
 use crate::kafka::admin::delete_topic;
 use crate::kafka::cluster::{Lane, Side, TopicMetadata};
 use crate::kafka::offsets::{OffsetKind, list_offsets};
+use crate::kafka::random::random;
 use crate::wire::error_code::ErrorCode;
 
 /// After all owners have stopped, late requests may still arrive for so long, from a dead process or a lost connection.
@@ -349,7 +350,7 @@ async fn delete(
             ));
         }
         looks = looks.saturating_add(1);
-        sleep(LOOKS.pause(looks, rand::random())).await;
+        sleep(LOOKS.pause(looks, random())).await;
     }
     Ok(())
 }

@@ -12,6 +12,7 @@ use crate::domain::recreate::OnDivergence;
 use crate::domain::types::TopicId;
 use crate::kafka::backoff::Backoff;
 use crate::kafka::cluster::{Cluster, TopicMetadata, Topics};
+use crate::kafka::random::random;
 use crate::sync::groups::LastRound;
 use crate::sync::read_only::ReadOnly;
 use crate::sync::source_topics::is_same;
@@ -83,7 +84,7 @@ pub(super) async fn wait_for_leaders(
             )));
         }
         looks = looks.saturating_add(1);
-        sleep(LOOKS.pause(looks, rand::random())).await;
+        sleep(LOOKS.pause(looks, random())).await;
     }
 }
 

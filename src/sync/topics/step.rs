@@ -24,6 +24,7 @@ use crate::kafka::admin::{
 };
 use crate::kafka::cluster::{Lane, Side};
 use crate::kafka::connection::Connection;
+use crate::kafka::random::random;
 use crate::sync::altering::{alter, blames_a_key};
 use crate::sync::source_topics::is_same;
 use crate::wire::error_code::ErrorCode;
@@ -353,7 +354,7 @@ async fn wait_until_held(
             return Ok(Err(doubt));
         }
         looks = looks.saturating_add(1);
-        sleep(LOOKS.pause(looks, rand::random())).await;
+        sleep(LOOKS.pause(looks, random())).await;
     }
 }
 
