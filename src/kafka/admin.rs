@@ -296,6 +296,15 @@ pub async fn alter_topic_configs<'t>(
     topics: impl IntoIterator<Item = (&'t Arc<str>, &'t [Wanted])>,
     timeout: Duration,
 ) -> Result<BTreeMap<Arc<str>, Result<(), Refusal>>, RequestError> {
+    alter(connection, topics, false, timeout).await
+}
+
+async fn alter<'t>(
+    connection: &Connection,
+    topics: impl IntoIterator<Item = (&'t Arc<str>, &'t [Wanted])>,
+    validate_only: bool,
+    timeout: Duration,
+) -> Result<BTreeMap<Arc<str>, Result<(), Refusal>>, RequestError> {
     let resources = topics.into_iter().map(|(topic, changes)| {
         let configs = changes.iter().map(|(name, value)| {
             AlterableConfig::default()
@@ -309,7 +318,9 @@ pub async fn alter_topic_configs<'t>(
             .with_resource_name(text(topic))
             .with_configs(configs.collect())
     });
-    let request = IncrementalAlterConfigsRequest::default().with_resources(resources.collect());
+    let request = IncrementalAlterConfigsRequest::default()
+        .with_resources(resources.collect())
+        .with_validate_only(validate_only);
     let response = connection.call(&request, timeout).await?;
     let answers = response.responses.into_iter().map(|answer| {
         let outcome = outcome(answer.error_code, answer.error_message.as_ref());
@@ -328,8 +339,28 @@ pub async fn incremental_alter_configs(
     changes: &[Wanted],
     timeout: Duration,
 ) -> Result<(), AdminError> {
+    alter_one(connection, topic, changes, false, timeout).await
+}
+
+/// Asks whether the broker would make these changes. Changes nothing.
+pub(crate) async fn validate_topic_configs(
+    connection: &Connection,
+    topic: &Arc<str>,
+    changes: &[Wanted],
+    timeout: Duration,
+) -> Result<(), AdminError> {
+    alter_one(connection, topic, changes, true, timeout).await
+}
+
+async fn alter_one(
+    connection: &Connection,
+    topic: &Arc<str>,
+    changes: &[Wanted],
+    validate_only: bool,
+    timeout: Duration,
+) -> Result<(), AdminError> {
     const API: &str = "IncrementalAlterConfigs";
-    let mut answers = alter_topic_configs(connection, [(topic, changes)], timeout).await?;
+    let mut answers = alter(connection, [(topic, changes)], validate_only, timeout).await?;
     let answer = answers.remove(topic).ok_or_else(|| left_out(API, topic))?;
     answer.map_err(|refusal| refused(API, topic, refusal))
 }

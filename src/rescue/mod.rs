@@ -5,6 +5,7 @@
 //! crash. A record is saved once, because the appender knows the end of each rescue partition.
 
 mod difference;
+mod topic;
 mod writer;
 
 use std::collections::BTreeMap;
@@ -15,10 +16,11 @@ use futures::{StreamExt, TryStreamExt, stream};
 use tokio::sync::OnceCell;
 
 use self::difference::{Ends, Sides};
+pub(crate) use self::topic::create_rescue_topic;
 use self::writer::Writer;
 use crate::domain::append::AppendFailure;
 use crate::domain::types::{TopicId, TopicPartition};
-use crate::kafka::admin::{AdminError, NewTopic, create_topic};
+use crate::kafka::admin::AdminError;
 use crate::kafka::cluster::{Cluster, ClusterError, Topics};
 use crate::kafka::connect::BadAddress;
 use crate::kafka::cursor::Cursor;
@@ -34,17 +36,14 @@ const SAVED_AT_ONCE: usize = 4;
 /// How often the ends of the logs are looked at until nobody writes any more.
 const PASSES: u32 = 10;
 
-/// The bytes of keys and values that one batch of the rescue topic gets. A larger record has a batch of its own.
+/// The bytes of one batch of the rescue topic. A larger record has a batch of its own.
 const BATCH_BYTES: usize = 512 * 1024;
 
-/// The configs of a rescue topic: nothing is deleted by itself, and every record fits that a broker takes at all
-/// (`socket.request.max.bytes`).
-const CONFIGS: [(&str, &str); 4] = [
-    ("cleanup.policy", "delete"),
-    ("retention.ms", "-1"),
-    ("retention.bytes", "-1"),
-    ("max.message.bytes", "104857600"),
-];
+/// The most bytes that a record needs besides key, value and its own headers: lengths, deltas and our three headers.
+const RECORD_OVERHEAD: usize = 160;
+
+/// The most bytes for the two lengths of a header.
+const HEADER_OVERHEAD: usize = 10;
 
 /// Why records could not be saved. Nothing may be deleted or cut then.
 #[derive(Debug, thiserror::Error)]
@@ -298,17 +297,11 @@ impl Rescue {
     /// Creates the rescue topic, unless an earlier process has done so.
     async fn create(&self) -> Result<TopicId, RescueError> {
         let name = &self.parts.rescue_topic;
-        let topic = NewTopic {
-            name: Arc::clone(name),
-            partitions: self.parts.partitions,
-            replication_factor: self.parts.replication_factor,
-            configs: CONFIGS
-                .iter()
-                .map(|(key, value)| (Arc::from(*key), Arc::from(*value)))
-                .collect(),
-        };
         let connection = self.writing.controller().await?;
-        let created = create_topic(&connection, &topic, false, self.parts.request_timeout).await;
+        let (parts, timeout) = (&self.parts, self.parts.request_timeout);
+        let shape = (parts.partitions, parts.replication_factor);
+        let created =
+            create_rescue_topic(&connection, &parts.topic, name, shape, false, timeout).await;
         match created {
             Ok(topic_id) if !topic_id.is_zero() => return Ok(topic_id),
             Ok(_) => {}
@@ -326,7 +319,10 @@ impl Rescue {
 fn size_of(record: &Record) -> usize {
     let length = |bytes: &Option<bytes::Bytes>| bytes.as_ref().map_or(0, bytes::Bytes::len);
     let headers = record.headers.iter();
-    let headers = headers.map(|one| one.key.len().saturating_add(length(&one.value)));
+    let headers = headers.flat_map(|one| [HEADER_OVERHEAD, one.key.len(), length(&one.value)]);
     let content = length(&record.key).saturating_add(length(&record.value));
-    headers.fold(content, usize::saturating_add)
+    headers.fold(
+        content.saturating_add(RECORD_OVERHEAD),
+        usize::saturating_add,
+    )
 }

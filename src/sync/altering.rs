@@ -8,7 +8,6 @@ use crate::domain::desired::Wanted;
 use crate::domain::topic_configs::OneByOne;
 use crate::kafka::admin::{Refusal, alter_topic_configs};
 use crate::kafka::connection::{Connection, RequestError};
-use crate::wire::error_code::ErrorCode;
 
 /// Topics in one request.
 const TOPICS_AT_ONCE: usize = 200;
@@ -21,14 +20,6 @@ pub(super) struct Altered {
     pub(super) refused: Vec<(Arc<str>, Wanted, Refusal)>,
     /// Topics for which the destination refuses every change, now or for good.
     pub(super) failed: Vec<(Arc<str>, Refusal)>,
-}
-
-/// True if the refusal is about a key or its value: the destination may accept the other keys.
-pub(super) fn blames_a_key(code: ErrorCode) -> bool {
-    matches!(
-        code,
-        ErrorCode::INVALID_CONFIG | ErrorCode::POLICY_VIOLATION | ErrorCode::INVALID_REQUEST
-    )
 }
 
 /// Makes these changes, by topic.
@@ -50,11 +41,11 @@ pub(super) async fn alter(
                 // The next round finds the difference again.
                 (None, _) => {}
                 (Some(Ok(())), _) => altered.taken.extend(each),
-                (Some(Err(refusal)), [change]) if blames_a_key(refusal.code) => {
+                (Some(Err(refusal)), [change]) if refusal.code.blames_a_config() => {
                     let refused = (Arc::clone(topic), change.clone(), refusal);
                     altered.refused.push(refused);
                 }
-                (Some(Err(refusal)), _) if blames_a_key(refusal.code) => {
+                (Some(Err(refusal)), _) if refusal.code.blames_a_config() => {
                     trying.push((Arc::clone(topic), OneByOne::new(changes.clone())));
                 }
                 (Some(Err(refusal)), _) => altered.failed.push((Arc::clone(topic), refusal)),
@@ -91,7 +82,7 @@ async fn try_each(
                 continue;
             };
             match answers.remove(&topic) {
-                Some(Err(refusal)) if !blames_a_key(refusal.code) => {
+                Some(Err(refusal)) if !refusal.code.blames_a_config() => {
                     altered.failed.push((topic, refusal));
                 }
                 Some(outcome) => tries.tried(change, outcome),

@@ -48,6 +48,14 @@ impl ErrorCode {
         self == Self::NONE
     }
 
+    /// True if a refusal is about a config or its value: the broker may accept the other configs.
+    pub(crate) fn blames_a_config(self) -> bool {
+        matches!(
+            self,
+            Self::INVALID_CONFIG | Self::POLICY_VIOLATION | Self::INVALID_REQUEST
+        )
+    }
+
     /// `Ok` for success, else the code.
     pub fn ok(self) -> Result<(), Self> {
         if self.is_none() { Ok(()) } else { Err(self) }

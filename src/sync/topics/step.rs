@@ -25,7 +25,7 @@ use crate::kafka::admin::{
 use crate::kafka::cluster::{Lane, Side};
 use crate::kafka::connection::Connection;
 use crate::kafka::random::random;
-use crate::sync::altering::{alter, blames_a_key};
+use crate::sync::altering::alter;
 use crate::sync::source_topics::is_same;
 use crate::wire::error_code::ErrorCode;
 
@@ -160,7 +160,7 @@ async fn try_to_create(
     let mut left_out = Vec::new();
     let mut created = create_topic(connection, new, validate_only, limit).await;
     if let Err(error) = &created
-        && error.code().is_some_and(blames_a_key)
+        && error.code().is_some_and(ErrorCode::blames_a_config)
     {
         left_out = leave_refused_out(connection, new, held, stage).await?;
         if !left_out.is_empty() {
@@ -187,7 +187,7 @@ async fn leave_refused_out(
         tried.configs.push((Arc::clone(&key), Arc::clone(&value)));
         match create_topic(connection, &tried, true, stage.request_timeout).await {
             Err(error @ AdminError::Request(_)) => return Err(error),
-            Err(error) if error.code().is_some_and(blames_a_key) => {
+            Err(error) if error.code().is_some_and(ErrorCode::blames_a_config) => {
                 left_out.push(format!("{key}={value}"));
             }
             // Other errors show when the topic is created.
