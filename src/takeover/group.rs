@@ -8,13 +8,14 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 use tracing::{debug, info, warn};
 
-use super::Cut;
 use super::broker::Broker;
 use super::followers::{Key, Logs};
 use super::following::{Followed, Heard, follow};
 use super::replicas::{Election, Replicas};
 use super::trouble::Trouble;
-use crate::domain::takeover::{Aim, CutLog, Shown, Step, next};
+use super::uploads::check_replica;
+use super::{Cut, Permission};
+use crate::domain::takeover::{Aim, CutLog, Shown, Step, Tiering, next};
 use crate::domain::types::{BrokerId, LeaderEpoch, TopicId, TopicPartition};
 use crate::kafka::cluster::{Cluster, Metadata, PartitionMetadata, Topics};
 use crate::wire::api::fetch::ReplicaState;
@@ -47,19 +48,27 @@ pub(super) struct Part {
 struct Planned {
     log: CutLog,
     followed: LeaderEpoch,
-    end: i64,
+    cut: Cut,
+    /// The followers do not learn of the cut while this is not `Off`: see [`Group::open_tiered`].
+    unchecked: Tiering,
 }
 
 impl Part {
     /// A log to cut. `last_epoch` belongs to the last record that stays, `followed` to the leader.
-    pub(super) fn new(cut: &Cut, last_epoch: Option<LeaderEpoch>, followed: LeaderEpoch) -> Self {
+    pub(super) fn new(
+        cut: &Cut,
+        last_epoch: Option<LeaderEpoch>,
+        followed: LeaderEpoch,
+        tiering: Tiering,
+    ) -> Self {
         Self {
             partition: cut.partition.clone(),
             topic_id: cut.topic_id,
             cut: Some(Planned {
                 log: CutLog::new(cut.from, last_epoch, followed),
                 followed,
-                end: cut.end,
+                cut: cut.clone(),
+                unchecked: tiering,
             }),
             taken: None,
         }
@@ -102,15 +111,22 @@ impl Part {
     }
 }
 
+/// Our registration, the logs that followers see, and the permission to cut them.
+#[derive(Clone, Copy)]
+pub(super) struct Lead<'a> {
+    pub(super) broker: &'a Broker,
+    pub(super) logs: &'a Logs,
+    pub(super) permission: Permission<'a>,
+}
+
 /// Partitions that go through a takeover together.
-#[derive(Debug)]
 pub(super) struct Group<'a> {
     pub(super) us: BrokerId,
     pub(super) cluster: &'a Cluster,
     pub(super) replicas: Replicas<'a>,
     pub(super) timeout: Duration,
-    /// Our registration and the logs that followers see. `None` if the partitions only have to be given back.
-    pub(super) lead: Option<(&'a Broker, &'a Logs)>,
+    /// `None` if the partitions only have to be given back.
+    pub(super) lead: Option<Lead<'a>>,
     pub(super) parts: Vec<Part>,
 }
 
@@ -118,9 +134,11 @@ impl Group<'_> {
     /// Cuts the logs and gives the partitions back. Returns early only if the brokers do not take them back.
     pub(super) async fn run(mut self) -> Result<(), Trouble> {
         let begun = Instant::now();
-        if let Some((_, logs)) = self.lead {
+        if let Some(Lead { logs, .. }) = self.lead {
             for part in &self.parts {
-                if let Some(planned) = &part.cut {
+                if let Some(planned) = &part.cut
+                    && planned.unchecked == Tiering::Off
+                {
                     logs.open(part.key(), planned.log.clone());
                 }
             }
@@ -176,7 +194,7 @@ impl Group<'_> {
         let metadata = metadata.map_err(|error| {
             Trouble::passing("the destination does not list its topics", &error)
         })?;
-        if let Some((broker, _)) = self.lead
+        if let Some(Lead { broker, .. }) = self.lead
             && !returns
             && !broker.is_alive()
         {
@@ -197,12 +215,50 @@ impl Group<'_> {
         if self.is_cut(&metadata) && !returns {
             return Ok(Look::Cut);
         }
+        if !returns {
+            self.open_tiered(&metadata).await?;
+        }
         self.take(steps, &metadata).await?;
         Ok(Look::GoOn)
     }
 
+    /// Lets the followers cut logs with tiered storage. Only a leader uploads, so a check after our election cannot become outdated.
+    async fn open_tiered(&mut self, metadata: &Metadata) -> Result<(), Trouble> {
+        let Some(Lead { logs, .. }) = self.lead else {
+            return Ok(());
+        };
+        'parts: for part in &mut self.parts {
+            let (key, shown) = (part.key(), part.shown(metadata));
+            let (Some(planned), Some(shown)) = (&mut part.cut, shown) else {
+                continue;
+            };
+            // Metadata names no leader if we do not have the listener of the clients.
+            let leads = shown.leader_epoch > planned.followed
+                && shown.leader.is_none_or(|leader| leader == self.us);
+            if planned.unchecked == Tiering::Off || !leads {
+                continue;
+            }
+            for broker in shown.replicas.iter().filter(|id| **id != self.us) {
+                let (replica, tiering) = ((*broker, shown.leader_epoch), planned.unchecked);
+                match check_replica(self.cluster, replica, &planned.cut, tiering, self.timeout)
+                    .await
+                {
+                    Ok(()) => {}
+                    Err(Trouble::Passing(reason)) => {
+                        debug!(%broker, reason, "the uploads of a follower are not known yet");
+                        continue 'parts;
+                    }
+                    Err(refused) => return Err(refused),
+                }
+            }
+            planned.unchecked = Tiering::Off;
+            logs.open(key, planned.log.clone());
+        }
+        Ok(())
+    }
+
     fn steps(&self, metadata: &Metadata, aim: Aim) -> Vec<Step> {
-        let is_fenced = self.lead.is_none_or(|(broker, _)| broker.is_fenced());
+        let is_fenced = self.lead.is_none_or(|lead| lead.broker.is_fenced());
         let step = |part: &Part| {
             // A deleted topic needs nothing more.
             part.shown(metadata).map_or(Step::Done, |shown| {
@@ -218,7 +274,7 @@ impl Group<'_> {
 
     /// True if all followers have cut all logs.
     fn is_cut(&self, metadata: &Metadata) -> bool {
-        let Some((_, logs)) = self.lead else {
+        let Some(Lead { logs, .. }) = self.lead else {
             return false;
         };
         self.parts.iter().all(|part| {
@@ -239,7 +295,7 @@ impl Group<'_> {
             let tp = || part.partition.clone();
             // A consumer that we still answered would stay with us.
             if matches!(step, Step::Return(_) | Step::Cancel(_) | Step::Fence)
-                && let Some((_, logs)) = self.lead
+                && let Some(Lead { logs, .. }) = self.lead
             {
                 logs.close(part.key());
             }
@@ -258,7 +314,7 @@ impl Group<'_> {
                             topic_id: part.topic_id,
                             partition: part.partition.partition,
                             leader_epoch: planned.followed,
-                            end: planned.end,
+                            end: planned.cut.end,
                         });
                     }
                 }
@@ -291,7 +347,7 @@ impl Group<'_> {
         if !assigned.is_empty() {
             return self.assign(assigned).await;
         }
-        if let Some((broker, _)) = self.lead
+        if let Some(Lead { broker, .. }) = self.lead
             && (fence || unfence)
         {
             return broker.fence(fence).await;
@@ -301,7 +357,11 @@ impl Group<'_> {
             return self.replicas.elect(Election::Unclean, parts).await;
         }
         self.follow(follows).await?;
-        if !preferred.is_empty() {
+        if let Some(lead) = self.lead
+            && !preferred.is_empty()
+        {
+            // The followers cut their logs right after the election.
+            (lead.permission)().await?;
             let parts = preferred.into_iter();
             self.replicas.elect(Election::Preferred, parts).await?;
         }
@@ -341,7 +401,7 @@ impl Group<'_> {
     }
 
     async fn follow(&self, follows: BTreeMap<BrokerId, Vec<Followed>>) -> Result<(), Trouble> {
-        let Some((broker, _)) = self.lead else {
+        let Some(Lead { broker, .. }) = self.lead else {
             return Ok(());
         };
         let us = ReplicaState {

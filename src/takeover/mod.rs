@@ -14,23 +14,27 @@ mod peer;
 mod replicas;
 mod surroundings;
 mod trouble;
+mod uploads;
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::future::{BoxFuture, ready};
 use tokio::sync::{Mutex, watch};
 use tokio_util::task::TaskTracker;
 use tracing::{info, warn};
 
 use self::admission::Admission;
-use self::broker::{Broker, Registration};
+use self::broker::Registration;
 use self::controllers::Controllers;
 use self::followers::{Logs, Port};
-use self::group::{Group, Part};
+use self::group::{Group, Lead, Part};
 use self::replicas::Replicas;
 use self::surroundings::Surroundings;
 pub use self::trouble::Trouble;
 use crate::config;
+use crate::domain::takeover::Tiering;
 use crate::domain::types::{BrokerId, TopicId, TopicPartition};
 use crate::kafka::cluster::{Cluster, Topics};
 use crate::kafka::dial::Secured;
@@ -53,6 +57,9 @@ pub struct Cut {
     /// The next offset of the log now.
     pub end: i64,
 }
+
+/// Says whether a cut is still wanted, and whether this process may still make it.
+pub(crate) type Permission<'a> = &'a (dyn Fn() -> BoxFuture<'static, Result<(), Trouble>> + Sync);
 
 /// Takes over partitions of one cluster.
 #[derive(Clone, Debug)]
@@ -199,7 +206,7 @@ impl Takeover {
         self.group(parts, None).run().await
     }
 
-    fn group<'a>(&'a self, parts: Vec<Part>, lead: Option<(&'a Broker, &'a Logs)>) -> Group<'a> {
+    fn group<'a>(&'a self, parts: Vec<Part>, lead: Option<Lead<'a>>) -> Group<'a> {
         Group {
             us: self.id(),
             cluster: &self.cluster,
@@ -216,6 +223,36 @@ impl Takeover {
     /// # Errors
     /// The surprise. All partitions have their real brokers again, or [`Takeover::heal`] gives them back.
     pub async fn cut(&self, cuts: &[Cut]) -> Result<(), Trouble> {
+        self.cut_if(cuts, &|| Box::pin(ready(Ok(())))).await
+    }
+
+    /// Checks that tiered storage has none of the records to remove. Changes nothing. Returns the tiering of each topic.
+    pub(crate) async fn check_uploads(
+        &self,
+        cuts: &[Cut],
+    ) -> Result<BTreeMap<Arc<str>, Tiering>, Trouble> {
+        let mut topics = BTreeMap::new();
+        for cut in cuts {
+            let (partition, topic) = (&cut.partition, &cut.partition.topic);
+            let tiering = match topics.get(topic) {
+                Some(known) => *known,
+                None => uploads::tiering(&self.cluster, topic, self.timeout).await?,
+            };
+            topics.insert(Arc::clone(topic), tiering);
+            let Some(leader) = self.cluster.leader(partition) else {
+                return Err(Trouble::Passing(format!("{partition} has no leader")));
+            };
+            uploads::check_replica(&self.cluster, leader, cut, tiering, self.timeout).await?;
+        }
+        Ok(topics)
+    }
+
+    /// Like [`Takeover::cut`]. Asks for the `permission` before it joins the replicas of a partition, and again before its election.
+    pub(crate) async fn cut_if(
+        &self,
+        cuts: &[Cut],
+        permission: Permission<'_>,
+    ) -> Result<(), Trouble> {
         let _turn = self.turn.lock().await;
         let surroundings = surroundings::look(&self.cluster, self.timeout).await?;
         self.check_controllers(&surroundings).await?;
@@ -226,6 +263,7 @@ impl Takeover {
                 "the replicas of {pending} are being reassigned: truemirror waits for the end"
             )));
         }
+        let tierings = self.check_uploads(cuts).await?;
         let (told, beats) = watch::channel(None);
         let logs = Arc::new(Logs::new(beats));
         let admission = Arc::new(Admission::new(&self.config, &surroundings.listener).await?);
@@ -243,9 +281,14 @@ impl Takeover {
             "registered as a broker"
         );
         let (first, rest) = cuts.split_at(cuts.len().min(1));
+        let lead = Lead {
+            broker: &broker,
+            logs: &logs,
+            permission,
+        };
         let mut outcome = Ok(());
         for together in first.chunks(1).chain(rest.chunks(TOGETHER)) {
-            outcome = self.cut_together(together, &broker, &logs).await;
+            outcome = self.cut_together(together, &tierings, lead).await;
             if outcome.is_err() {
                 break;
             }
@@ -301,20 +344,22 @@ impl Takeover {
     async fn cut_together(
         &self,
         cuts: &[Cut],
-        broker: &Broker,
-        logs: &Logs,
+        tierings: &BTreeMap<Arc<str>, Tiering>,
+        lead: Lead<'_>,
     ) -> Result<(), Trouble> {
         let mut parts = Vec::with_capacity(cuts.len());
         for cut in cuts {
-            parts.push(self.part(cut).await?);
+            let tiering = tierings.get(&cut.partition.topic).copied();
+            parts.push(self.part(cut, tiering.unwrap_or(Tiering::Off)).await?);
         }
-        let outcome = self.group(parts, Some((broker, logs))).run().await;
-        let fenced = broker.fence(true).await;
+        (lead.permission)().await?;
+        let outcome = self.group(parts, Some(lead)).run().await;
+        let fenced = lead.broker.fence(true).await;
         outcome.and(fenced)
     }
 
     /// Looks at the log once more. Nobody may have written to it since it was compared.
-    async fn part(&self, cut: &Cut) -> Result<Part, Trouble> {
+    async fn part(&self, cut: &Cut, tiering: Tiering) -> Result<Part, Trouble> {
         let Cut {
             partition,
             topic_id,
@@ -355,6 +400,6 @@ impl Takeover {
             }
             false => None,
         };
-        Ok(Part::new(cut, last_epoch, followed))
+        Ok(Part::new(cut, last_epoch, followed, tiering))
     }
 }

@@ -14,9 +14,11 @@
 
 mod cut_log;
 mod steps;
+mod uploads;
 
 #[cfg(test)]
 mod model;
 
 pub use self::cut_log::{Answer, Asked, CutLog};
 pub use self::steps::{Aim, Shown, Step, Surprise, next};
+pub(crate) use self::uploads::{Tiering, Uncuttable, Uploads};

@@ -1,7 +1,10 @@
 //! Removes the records that only the destination has from a topic that differs from its source. Must not decide when: `domain::recreate` does.
 
 use std::sync::Arc;
+use std::time::Duration;
 
+use futures::future::BoxFuture;
+use tokio::time::Instant;
 use tracing::{info, warn};
 
 use super::rescue::{Which, save_records};
@@ -15,7 +18,10 @@ use crate::verify::{BothTopics, Surplus, VerifyOptions};
 
 /// Rounds until no partition has a surplus. The end of a log can have the end of an earlier transaction, which is then removed, too.
 /// The cleaner can also remove records between a comparison and the cut.
-const ROUNDS: usize = 4;
+const ROUNDS: usize = 8;
+
+/// After a longer rescue, both logs are compared again before the cut.
+const COMPARISON_HOLDS: Duration = Duration::from_secs(5);
 
 /// The reason of a partition whose end was removed, until both logs are compared again.
 pub(super) const REMOVED: &str = "truemirror has removed the records that only the destination topic had, and compares both logs again";
@@ -28,6 +34,17 @@ pub(super) struct Differing {
     pub(super) partitions: i32,
     /// By partition: the records that both logs have from an earlier copy.
     pub(super) shared: Vec<Shared>,
+}
+
+impl Differing {
+    fn cut(&self, partition: TopicPartition, surplus: &Surplus) -> Cut {
+        Cut {
+            partition,
+            topic_id: self.destination_topic_id,
+            from: surplus.from,
+            end: surplus.end,
+        }
+    }
 }
 
 /// Why the topic stays as it is.
@@ -95,12 +112,42 @@ impl Stage {
             topic: Arc::clone(topic),
             partition,
         };
-        if self.surplus(&tp, differing).await?.is_none() {
+        let Some(surplus) = self.surplus(&tp, differing).await? else {
             return Err(Obstacle::Lasting(format!(
                 "partition {partition} has no end that only the destination has"
             )));
-        }
+        };
+        let cut = differing.cut(tp, &surplus);
+        self.takeover()?.check_uploads(&[cut]).await?;
         Ok(())
+    }
+
+    /// Asks the state topic whether the cut is still wanted. Only the mirror's coordinator gets an answer, and only under its lease.
+    fn may_cut(
+        &self,
+        topic: &Arc<str>,
+        topic_id: TopicId,
+    ) -> BoxFuture<'static, Result<(), Trouble>> {
+        let (states, mirror, name) = (
+            self.states.clone(),
+            Arc::clone(&self.mirror),
+            Arc::clone(topic),
+        );
+        Box::pin(async move {
+            let words = match states.topic_here(mirror, name).await {
+                Ok(Some(found))
+                    if found.desired == DesiredState::Mirroring
+                        && found.recreating == Some(topic_id) =>
+                {
+                    return Ok(());
+                }
+                Ok(_) => {
+                    "the topic was paused or stopped before its records were removed".to_owned()
+                }
+                Err(reason) => format!("this process may not remove records now: {reason}"),
+            };
+            Err(Trouble::Passing(words))
+        })
     }
 
     /// Saves the records that are to be removed.
@@ -110,11 +157,9 @@ impl Stage {
         differing: &Differing,
         offsets: &[(i32, i64)],
     ) -> Result<(), StepError> {
-        let remembered = async || {
-            let (mirror, name) = (Arc::clone(&self.mirror), Arc::clone(topic));
-            let found = self.states.topic_here(mirror, name).await;
-            found.map(Option::unwrap_or_default).map_err(unavailable)
-        };
+        let (mirror, name) = (Arc::clone(&self.mirror), Arc::clone(topic));
+        let remembered = self.states.topic_here(mirror, name).await;
+        let remembered = remembered.map_err(unavailable)?.unwrap_or_default();
         let there = at_destination(self, topic).await?;
         let there = there.filter(|there| there.topic_id == differing.destination_topic_id);
         let Some(there) = there else {
@@ -123,14 +168,7 @@ impl Stage {
             ));
         };
         let (source, which) = (differing.source_topic_id, Which::From(offsets));
-        save_records(self, topic, source, &there, &remembered().await?, which).await?;
-        // Saving can take long. An operator may have paused or stopped the topic meanwhile.
-        match remembered().await?.desired {
-            DesiredState::Mirroring => Ok(()),
-            DesiredState::Paused | DesiredState::Stopped => Err(StepError::Waiting(
-                "the topic was paused or stopped before its records were removed".to_owned(),
-            )),
-        }
+        save_records(self, topic, source, &there, &remembered, which).await
     }
 
     /// Removes the end that only the destination has from each partition. No process may write to them.
@@ -142,30 +180,24 @@ impl Stage {
         let takeover = self.takeover()?;
         takeover.heal(std::slice::from_ref(topic)).await?;
         let mut partitions: Vec<i32> = (0..differing.partitions).collect();
+        let mut saved = Vec::new();
         for round in 0..ROUNDS {
-            let (mut cuts, mut own) = (Vec::new(), Vec::new());
+            let mut found = Vec::new();
             for partition in std::mem::take(&mut partitions) {
                 let tp = TopicPartition {
                     topic: Arc::clone(topic),
                     partition,
                 };
-                let Some(surplus) = self.surplus(&tp, differing).await? else {
-                    continue;
-                };
-                warn!(
-                    mirror = %self.mirror, %topic, partition, from_offset = surplus.from, end_offset = surplus.end,
-                    records = surplus.records, cleaned = surplus.is_cleaned,
-                    "truemirror removes the records that only the destination has"
-                );
-                partitions.push(partition);
-                own.push((partition, surplus.own_from));
-                cuts.push(Cut {
-                    partition: tp,
-                    topic_id: differing.destination_topic_id,
-                    from: surplus.from,
-                    end: surplus.end,
-                });
+                if let Some(surplus) = self.surplus(&tp, differing).await? {
+                    partitions.push(partition);
+                    found.push((tp, surplus));
+                }
             }
+            let compared_at = Instant::now();
+            let cuts = found
+                .iter()
+                .map(|(tp, surplus)| differing.cut(tp.clone(), surplus));
+            let cuts: Vec<Cut> = cuts.collect();
             if cuts.is_empty() {
                 // An earlier process has made the cuts. It may have died as a registered broker.
                 if round == 0
@@ -176,10 +208,29 @@ impl Stage {
                 info!(mirror = %self.mirror, %topic, "destination topic has no records that the source does not have");
                 return Ok(());
             }
-            if self.rescue {
-                self.save_ends(topic, differing, &own).await?;
+            takeover.check_uploads(&cuts).await?;
+            if self.rescue && saved != found {
+                let own = found
+                    .iter()
+                    .map(|(tp, surplus)| (tp.partition, surplus.own_from));
+                self.save_ends(topic, differing, &own.collect::<Vec<_>>())
+                    .await?;
+                saved.clone_from(&found);
+                if compared_at.elapsed() > COMPARISON_HOLDS {
+                    continue;
+                }
             }
-            takeover.cut(&cuts).await?;
+            let topic_id = differing.destination_topic_id;
+            self.may_cut(topic, topic_id).await?;
+            for (tp, surplus) in &found {
+                warn!(
+                    mirror = %self.mirror, %topic, partition = tp.partition, from_offset = surplus.from, end_offset = surplus.end,
+                    records = surplus.records, cleaned = surplus.is_cleaned,
+                    "truemirror removes the records that only the destination has"
+                );
+            }
+            let permission = || self.may_cut(topic, topic_id);
+            takeover.cut_if(&cuts, &permission).await?;
         }
         Err(Obstacle::Passing(StepError::Waiting(
             "the destination topic gets new records that the source does not have: stop the program that writes to it"

@@ -62,3 +62,24 @@ wire_struct! {
         leader_epoch: LeaderEpoch [4..] = LeaderEpoch::NONE,
     }
 }
+
+wire_api! {
+    "ListOffsets" key 2, versions 9..=9, flexible from 6:
+    ListTieredOffsetsRequest => ListTieredOffsetsResponse throttled
+}
+
+wire_struct! {
+    /// The same fields in the version of Kafka 3.9, which also takes the timestamps -4 (first local offset) and -5 (last uploaded offset).
+    pub struct ListTieredOffsetsRequest {
+        replica_id: BrokerId [0..] = BrokerId(-1),
+        isolation_level: i8 [2..],
+        topics: Vec<ListOffsetsTopic> [0..],
+    }
+}
+
+wire_struct! {
+    pub struct ListTieredOffsetsResponse {
+        throttle_time_ms: i32 [2..],
+        topics: Vec<ListOffsetsTopicResponse> [0..],
+    }
+}

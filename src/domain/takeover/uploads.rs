@@ -1,0 +1,126 @@
+//! Decides whether a log with tiered storage (KIP-405) can be cut. Must not ask a broker.
+//!
+//! A broker cuts only its local segments. If they begin behind the cut, it empties the log, and the uploaded history is out of reach. If the
+//! segment with the cut is uploaded, its remote copy keeps the removed records, and consumers can get them later.
+
+use thiserror::Error;
+
+use crate::domain::desired::Values;
+
+/// How a topic uses tiered storage.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Tiering {
+    /// All records are local.
+    Off,
+    /// The leaders upload closed segments.
+    Uploading,
+    /// Uploads are switched off, and earlier ones are kept.
+    ReadOnly,
+    /// A vendor's own tiered storage, of which Kafka's requests say nothing.
+    Proprietary,
+}
+
+impl Tiering {
+    /// Reads the effective configs of a topic.
+    pub(crate) fn of(configs: &Values) -> Self {
+        let is_on = |key| {
+            let value = configs.get(key);
+            value.is_some_and(|value| value.trim().eq_ignore_ascii_case("true"))
+        };
+        if is_on("confluent.tier.enable") {
+            Self::Proprietary
+        } else if !is_on("remote.storage.enable") {
+            Self::Off
+        } else if is_on("remote.log.copy.disable") {
+            Self::ReadOnly
+        } else {
+            Self::Uploading
+        }
+    }
+}
+
+/// The offsets that one replica reports.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Uploads {
+    pub(crate) log_start: i64,
+    /// The first offset of its local segments.
+    pub(crate) local_start: i64,
+    /// The last uploaded offset; -1 if there is none, or if the broker has not looked since its start.
+    pub(crate) last_uploaded: i64,
+}
+
+/// Why a log with tiered storage cannot be cut.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
+pub(crate) enum Uncuttable {
+    #[error("the brokers have uploaded it up to offset {0}, and cannot remove uploaded records")]
+    Uploaded(i64),
+    #[error("the brokers do not say up to which offset they have uploaded it")]
+    Unknown,
+}
+
+impl Uploads {
+    /// Checks that all offsets from `from` on are only local.
+    pub(crate) fn allow_cut(self, from: i64, tiering: Tiering) -> Result<(), Uncuttable> {
+        // A broker deletes a local segment only after its upload.
+        let proven = match self.local_start > self.log_start {
+            true => self.local_start.saturating_sub(1),
+            false => -1,
+        };
+        let last = self.last_uploaded.max(proven);
+        // Only the task that uploads tells a restarted leader of earlier uploads.
+        let may_be_stale =
+            self.last_uploaded < proven || (tiering == Tiering::ReadOnly && self.last_uploaded < 0);
+        if last >= from {
+            Err(Uncuttable::Uploaded(last))
+        } else if may_be_stale {
+            Err(Uncuttable::Unknown)
+        } else {
+            Ok(())
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Tiering::{Off, Proprietary, ReadOnly, Uploading};
+    use super::Uncuttable::{Unknown, Uploaded};
+    use super::*;
+
+    #[test]
+    fn only_a_cut_behind_all_uploads_is_allowed() {
+        for (tiering, (log_start, local_start, last_uploaded), wanted) in [
+            (Uploading, (0, 0, -1), Ok(())),
+            (Uploading, (0, 100, 99), Ok(())),
+            (Uploading, (0, 0, 100), Err(Uploaded(100))),
+            (Uploading, (0, 150, 149), Err(Uploaded(149))),
+            (Uploading, (0, 150, -1), Err(Uploaded(149))),
+            (Uploading, (0, 50, -1), Err(Unknown)),
+            (Uploading, (50, 50, -1), Ok(())),
+            (ReadOnly, (0, 0, -1), Err(Unknown)),
+            (ReadOnly, (0, 0, 99), Ok(())),
+            (ReadOnly, (0, 0, 120), Err(Uploaded(120))),
+        ] {
+            let uploads = Uploads {
+                log_start,
+                local_start,
+                last_uploaded,
+            };
+            assert_eq!(uploads.allow_cut(100, tiering), wanted, "{uploads:?}");
+        }
+    }
+
+    #[test]
+    fn a_topic_without_further_uploads_is_still_tiered() {
+        let (enable, disable) = ("remote.storage.enable", "remote.log.copy.disable");
+        for (keys, wanted) in [
+            (&[][..], Off),
+            (&[disable], Off),
+            (&[enable], Uploading),
+            (&[enable, disable], ReadOnly),
+            (&["confluent.tier.enable"], Proprietary),
+        ] {
+            let configs = keys.iter().map(|key| ((*key).into(), "true".into()));
+            assert_eq!(Tiering::of(&configs.collect()), wanted, "{keys:?}");
+        }
+    }
+}

@@ -1,0 +1,100 @@
+//! Asks brokers how much of a log is in tiered storage. Must not decide whether it can be cut: `domain::takeover` does.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::Cut;
+use super::trouble::Trouble;
+use crate::domain::takeover::{Tiering, Uncuttable, Uploads};
+use crate::domain::types::{BrokerId, LeaderEpoch};
+use crate::kafka::admin::{describe_configs, effective};
+use crate::kafka::cluster::{Cluster, Lane};
+use crate::kafka::connection::RequestError;
+use crate::wire::api::list_offsets::{
+    ListOffsetsPartition, ListOffsetsTopic, ListTieredOffsetsRequest,
+};
+
+// Special timestamps of ListOffsets.
+const EARLIEST: i64 = -2;
+const EARLIEST_LOCAL: i64 = -4;
+const LATEST_TIERED: i64 = -5;
+
+/// With this replica id, followers answer from their own logs.
+const ANY_REPLICA: BrokerId = BrokerId(-2);
+
+/// How a topic uses tiered storage.
+pub(super) async fn tiering(
+    cluster: &Cluster,
+    topic: &Arc<str>,
+    timeout: Duration,
+) -> Result<Tiering, Trouble> {
+    let what = format!("the destination does not say whether {topic} has tiered storage");
+    let connection = cluster.any(Lane::Control).await;
+    let connection = connection.map_err(|error| Trouble::passing(&what, &error))?;
+    let found = describe_configs(&connection, std::slice::from_ref(topic), timeout).await;
+    let mut found = found.map_err(|error| Trouble::passing(&what, &error))?;
+    match found.pop() {
+        Some((_, Ok(configs))) => Ok(Tiering::of(&effective(&configs))),
+        Some((_, Err(refusal))) => Err(Trouble::passing(&what, &refusal)),
+        None => Err(Trouble::Passing(what)),
+    }
+}
+
+/// Checks that one replica has the end of the log only in local segments. The broker answers only under this leader epoch.
+pub(super) async fn check_replica(
+    cluster: &Cluster,
+    (broker, leader_epoch): (BrokerId, LeaderEpoch),
+    cut: &Cut,
+    tiering: Tiering,
+    timeout: Duration,
+) -> Result<(), Trouble> {
+    let Cut {
+        partition, from, ..
+    } = cut;
+    let refused = |cause: Uncuttable| {
+        Trouble::Refused(format!(
+            "{partition} has tiered storage and cannot be cut at offset {from}: {cause}; set on_divergence = \"recreate\", then run \
+             truemirror recover"
+        ))
+    };
+    match tiering {
+        Tiering::Off => return Ok(()),
+        Tiering::Proprietary => return Err(refused(Uncuttable::Unknown)),
+        Tiering::Uploading | Tiering::ReadOnly => {}
+    }
+    let what = format!("broker {broker} does not say how much of {partition} is uploaded");
+    let connection = cluster.broker(broker, Lane::Control).await;
+    let connection = connection.map_err(|error| Trouble::passing(&what, &error))?;
+    let offset = async |timestamp| {
+        let request = ListTieredOffsetsRequest {
+            replica_id: ANY_REPLICA,
+            isolation_level: 0,
+            topics: vec![ListOffsetsTopic {
+                name: Arc::clone(&partition.topic),
+                partitions: vec![ListOffsetsPartition {
+                    partition_index: partition.partition,
+                    current_leader_epoch: leader_epoch,
+                    timestamp,
+                }],
+            }],
+        };
+        let response = connection.call(&request, timeout).await;
+        let response = response.map_err(|error| match error {
+            RequestError::UnsupportedVersion(_) => refused(Uncuttable::Unknown),
+            error => Trouble::passing(&what, &error),
+        })?;
+        let mut answers = response.topics.iter().flat_map(|topic| &topic.partitions);
+        match answers.next() {
+            Some(answer) if answer.error_code.is_none() => Ok(answer.offset),
+            Some(answer) => Err(Trouble::Passing(format!("{what}: {}", answer.error_code))),
+            None => Err(Trouble::Passing(what.clone())),
+        }
+    };
+    // In this order, an upload between two requests cannot hide.
+    let uploads = Uploads {
+        local_start: offset(EARLIEST_LOCAL).await?,
+        log_start: offset(EARLIEST).await?,
+        last_uploaded: offset(LATEST_TIERED).await?,
+    };
+    uploads.allow_cut(*from, tiering).map_err(refused)
+}
