@@ -78,6 +78,7 @@
 //! | [`wire`] | bytes to values and back | [`domain`] |
 //! | [`config`] | TOML to checked values, every default | [`domain`] |
 //! | [`metrics`] | all metrics | [`domain`] |
+//! | `host` | ports, clocks and standard streams, which a simulation replaces; every module but [`domain`] and [`wire`] may import it | nothing |
 //! | [`domain`] | decisions; std and thiserror only | nothing |
 //!
 //! # Glossary
@@ -186,6 +187,7 @@ pub mod cli;
 pub mod config;
 pub mod coordinator;
 pub mod domain;
+pub(crate) mod host;
 pub mod http;
 pub mod kafka;
 pub mod metrics;

@@ -8,7 +8,7 @@ use std::io;
 use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::Arc;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, UNIX_EPOCH};
 
 use futures::FutureExt;
 use tokio::net::TcpListener;
@@ -25,6 +25,7 @@ use self::view::{MirrorView, View};
 use crate::config::{Config, Connection, Http, Listener, Security};
 use crate::coordinator::{CoordinatorParts, Coordinators, Handle, Sharing, StateTopic};
 use crate::domain::types::BrokerId;
+use crate::host;
 use crate::http;
 use crate::kafka::cluster::{Cluster, ClusterOptions, Side};
 use crate::kafka::connect::{Address, BadAddress};
@@ -139,56 +140,14 @@ pub async fn run(config: Config, path: &Path) -> Result<(), AppError> {
     let listener = TcpListener::bind(addr)
         .await
         .map_err(|source| AppError::Bind { addr, source })?;
-    let addr = config.listener.bind;
-    let peers = TcpListener::bind(addr)
-        .await
-        .map_err(|source| AppError::BindListener { addr, source })?;
-
-    let stop = CancellationToken::new();
-    let mut parts: JoinSet<Result<(), AppError>> = JoinSet::new();
-    let connection = &config.destination.connection;
-    let secured = |security, whose| secured(security, whose, connection, &metrics);
-    let to_destination = secured(&config.destination.security, "destination");
-    let house = House {
-        config: &config,
-        metrics: &metrics,
-        to_destination: &to_destination,
-        to_peers: secured(&config.peers, "peers"),
-        stop: &stop,
-    };
-    let compared: Vec<CancellationToken> = config
-        .mirrors
-        .iter()
-        .map(|_| CancellationToken::new())
-        .collect();
-    let identity = identity(&config, &peers);
-    let (wanted, work) = watch::channel(None);
-    let group = start_member(&house, identity.clone(), work, &mut parts)?;
-    let (states, cluster) =
-        start_coordinators(&house, &identity, &group, compared.clone(), &mut parts)?;
-    let shared = Shared {
-        metrics: metrics.clone(),
-        to_destination: to_destination.clone(),
-        states: states.clone(),
-        group: group.clone(),
-        stop: stop.clone(),
-    };
-    let mirrors = Mirrors::start(config.clone(), shared, compared)?;
-    let sharing = Sharing {
-        mirrors: mirrors.work(),
-        cluster,
-        topic: state_topic(&config),
-        model: states.model().clone(),
-        wanted,
-    };
-    let sharing = sharing.run(stop.clone());
-    parts.spawn(async move {
-        sharing.await;
-        Ok(())
-    });
-    let views = mirrors.views();
-    let (configs, reloaded) = mpsc::channel(1);
-    parts.spawn(mirrors.run(reloaded));
+    let Daemon {
+        mut parts,
+        stop,
+        configs,
+        view,
+        status,
+        to_peers,
+    } = Daemon::start(&config, &metrics).await?;
     let reload = Reload {
         path: path.to_owned(),
         hangup,
@@ -200,39 +159,12 @@ pub async fn run(config: Config, path: &Path) -> Result<(), AppError> {
         reloading.await;
         Ok(())
     });
-    let started_at_seconds = wall_clock()
-        .duration_since(UNIX_EPOCH)
-        .ok()
-        .map(|since| since.as_secs());
-    let view = View {
-        mirrors: views.clone(),
-        this: identity.clone(),
-        group: group.clone(),
-        states: states.clone(),
-        state_partitions: config.state.partitions,
-    };
-    let shown = view.status(started_at_seconds, &config);
-    let service = service(views, &identity, &group, &states, Arc::clone(&shown));
-    let options = ListenerOptions::new(&config.limits);
-    let security = listener_security(&config.listener, &metrics)?;
-    let listening = server::serve(
-        peers,
-        service,
-        metrics.clone(),
-        options,
-        security,
-        stop.clone(),
-    );
-    parts.spawn(async move {
-        listening.await;
-        Ok(())
-    });
     let sources = http::Sources {
-        peers: view.peers(house.to_peers.clone()),
+        peers: view.peers(to_peers),
         refresh: view.refresh(&metrics),
         metrics,
         readiness: view.readiness(),
-        status: shown,
+        status,
     };
     let access = http_access(&config.http, &sources.metrics)?;
     let http_stop = CancellationToken::new();
@@ -273,6 +205,108 @@ pub async fn run(config: Config, path: &Path) -> Result<(), AppError> {
     }
     info!("stopped");
     Ok(())
+}
+
+/// The running parts of a process, without signals, the reload of the file and the HTTP endpoint. Dropping it ends all parts at once.
+pub(crate) struct Daemon {
+    pub(crate) parts: JoinSet<Result<(), AppError>>,
+    stop: CancellationToken,
+    /// Takes reloaded configurations.
+    pub(crate) configs: mpsc::Sender<Config>,
+    view: View,
+    status: http::StatusSource,
+    to_peers: Secured,
+}
+
+impl Daemon {
+    pub(crate) async fn start(config: &Config, metrics: &Metrics) -> Result<Self, AppError> {
+        let addr = config.listener.bind;
+        let peers = host::Listener::bind(addr)
+            .await
+            .map_err(|source| AppError::BindListener { addr, source })?;
+
+        let stop = CancellationToken::new();
+        let mut parts: JoinSet<Result<(), AppError>> = JoinSet::new();
+        let connection = &config.destination.connection;
+        let secured = |security, whose| secured(security, whose, connection, metrics);
+        let to_destination = secured(&config.destination.security, "destination");
+        let house = House {
+            config,
+            metrics,
+            to_destination: &to_destination,
+            to_peers: secured(&config.peers, "peers"),
+            stop: &stop,
+        };
+        let compared: Vec<CancellationToken> = config
+            .mirrors
+            .iter()
+            .map(|_| CancellationToken::new())
+            .collect();
+        let identity = identity(config, &peers);
+        let (wanted, work) = watch::channel(None);
+        let group = start_member(&house, identity.clone(), work, &mut parts)?;
+        let (states, cluster) =
+            start_coordinators(&house, &identity, &group, compared.clone(), &mut parts)?;
+        let shared = Shared {
+            metrics: metrics.clone(),
+            to_destination: to_destination.clone(),
+            states: states.clone(),
+            group: group.clone(),
+            stop: stop.clone(),
+        };
+        let mirrors = Mirrors::start(config.clone(), shared, compared)?;
+        let sharing = Sharing {
+            mirrors: mirrors.work(),
+            cluster,
+            topic: state_topic(config),
+            model: states.model().clone(),
+            wanted,
+        };
+        let sharing = sharing.run(stop.clone());
+        parts.spawn(async move {
+            sharing.await;
+            Ok(())
+        });
+        let views = mirrors.views();
+        let (configs, reloaded) = mpsc::channel(1);
+        parts.spawn(mirrors.run(reloaded));
+        let started_at_seconds = host::wall_clock()
+            .duration_since(UNIX_EPOCH)
+            .ok()
+            .map(|since| since.as_secs());
+        let view = View {
+            mirrors: views.clone(),
+            this: identity.clone(),
+            group: group.clone(),
+            states: states.clone(),
+            state_partitions: config.state.partitions,
+        };
+        let status = view.status(started_at_seconds, config);
+        let service = service(views, &identity, &group, &states, Arc::clone(&status));
+        let options = ListenerOptions::new(&config.limits);
+        let security = listener_security(&config.listener, metrics)?;
+        let listening = server::serve_port(
+            peers,
+            service,
+            metrics.clone(),
+            options,
+            security,
+            stop.clone(),
+        );
+        parts.spawn(async move {
+            listening.await;
+            Ok(())
+        });
+        let to_peers = house.to_peers;
+        Ok(Self {
+            parts,
+            stop,
+            configs,
+            view,
+            status,
+            to_peers,
+        })
+    }
 }
 
 async fn drain(
@@ -416,7 +450,7 @@ fn member(one: &Identity) -> MirrorMember {
 }
 
 /// The identity of this process in the group.
-fn identity(config: &Config, listener: &TcpListener) -> Identity {
+fn identity(config: &Config, listener: &host::Listener) -> Identity {
     let host_name = || {
         let name = rustix::system::uname();
         name.nodename().to_string_lossy().into_owned()
@@ -530,16 +564,10 @@ fn start_coordinators(
 
 /// The wall clock, in milliseconds since 1970.
 pub fn wall_clock_ms() -> i64 {
-    let since = wall_clock().duration_since(UNIX_EPOCH).unwrap_or_default();
+    let since = host::wall_clock()
+        .duration_since(UNIX_EPOCH)
+        .unwrap_or_default();
     i64::try_from(since.as_millis()).unwrap_or(i64::MAX)
-}
-
-#[expect(
-    clippy::disallowed_methods,
-    reason = "the one place where the wall clock is read"
-)]
-fn wall_clock() -> SystemTime {
-    SystemTime::now()
 }
 
 struct Signals {

@@ -94,6 +94,10 @@ impl Connect for TcpConnector {
         address: &'a Address,
     ) -> BoxFuture<'a, Result<BoxStream, ConnectError>> {
         Box::pin(async move {
+            #[cfg(test)]
+            if crate::host::simulated::is_active() {
+                return simulated(address);
+            }
             let after = self.connect_timeout;
             let host = &address.host;
             let resolving = (self.resolve)(Arc::clone(host), address.port);
@@ -126,5 +130,16 @@ impl Connect for TcpConnector {
             }
             Err(last)
         })
+    }
+}
+
+#[cfg(test)]
+fn simulated(address: &Address) -> Result<BoxStream, ConnectError> {
+    match crate::host::simulated::connect(address.port) {
+        Ok(stream) => Ok(Box::new(stream)),
+        Err(source) => Err(ConnectError::Tcp {
+            address: address.to_string(),
+            source: Arc::new(source),
+        }),
     }
 }

@@ -20,7 +20,7 @@ mod show;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::net::{TcpListener, TcpStream};
+use tokio::net::TcpListener;
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tokio_util::sync::CancellationToken;
@@ -38,6 +38,7 @@ pub use self::mirror_service::{
 use self::rejection::{Complaints, Rejection};
 pub use self::service::Service;
 use crate::config::Limits;
+use crate::host::{Listener, Stream};
 use crate::metrics::Metrics;
 use crate::security::{Place, Places, TlsServer};
 
@@ -93,6 +94,19 @@ pub async fn serve<S: Service>(
     security: ListenerSecurity,
     stop: CancellationToken,
 ) {
+    let listener = Listener::Tcp(listener);
+    serve_port(listener, service, metrics, options, security, stop).await;
+}
+
+/// [`serve`] on any port of the host.
+pub(crate) async fn serve_port<S: Service>(
+    mut listener: Listener,
+    service: S,
+    metrics: Metrics,
+    options: ListenerOptions,
+    security: ListenerSecurity,
+    stop: CancellationToken,
+) {
     match listener.local_addr() {
         Ok(addr) => info!(addr = %addr, "listener ready for peers and operators"),
         Err(error) => warn!(%error, "listener on an unknown address"),
@@ -139,11 +153,6 @@ pub async fn serve<S: Service>(
                 continue;
             }
         };
-        // Answers are whole frames in one write: to wait for more bytes gains nothing.
-        if let Err(error) = stream.set_nodelay(true) {
-            debug!(peer = %peer, %error, "peer is gone before it was served");
-            continue;
-        }
         let connection = Connection {
             peer,
             dispatch: Dispatch {
@@ -178,7 +187,7 @@ pub async fn serve<S: Service>(
 /// Knows the user by the certificate, if there is one, and serves the connection.
 async fn greet<S: Service>(
     mut connection: Connection<S>,
-    stream: TcpStream,
+    stream: Box<dyn Stream>,
     security: &ListenerSecurity,
 ) {
     let (peer, metrics) = (connection.peer, connection.dispatch.metrics.clone());

@@ -9,7 +9,6 @@ use std::time::Duration;
 
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD_NO_PAD;
-use tokio::net::TcpStream;
 use tokio::sync::Semaphore;
 use tokio::task::spawn_blocking;
 use tokio::time::{sleep, timeout};
@@ -19,6 +18,7 @@ use super::surroundings::BrokerListener;
 use super::trouble::Trouble;
 use crate::config;
 use crate::domain::error_chain::chain;
+use crate::host::Stream;
 use crate::security::{TlsFault, TlsServer, read_secret};
 use crate::wire::api::api_versions::{ApiVersion, ApiVersionsRequest, ApiVersionsResponse};
 use crate::wire::api::sasl::{
@@ -109,7 +109,7 @@ impl Admission {
     }
 
     /// Runs the TLS handshake and the login.
-    pub(super) async fn admit(&self, stream: TcpStream) -> io::Result<Peer> {
+    pub(super) async fn admit(&self, stream: Box<dyn Stream>) -> io::Result<Peer> {
         let mut peer = match &self.tls {
             None => Peer::new(stream),
             Some(tls) => match timeout(LIMIT, Box::pin(tls.accept(stream))).await? {

@@ -10,7 +10,6 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
-use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Notify;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, sleep_until};
@@ -21,6 +20,7 @@ use super::broker::{Beats, is_alive};
 use super::trouble::Trouble;
 use crate::domain::takeover::{Answer, Asked, CutLog};
 use crate::domain::types::{BrokerId, TopicId};
+use crate::host::{Listener, Stream};
 use crate::security::Places;
 use crate::wire::api::fetch::{
     EpochEndOffset, FetchRequest, FetchResponse, FetchableTopicResponse, PartitionData,
@@ -188,7 +188,7 @@ impl Port {
         admission: Arc<Admission>,
         logs: Arc<Logs>,
     ) -> Result<Self, Trouble> {
-        let listener = TcpListener::bind(bind).await.map_err(|error| {
+        let listener = Listener::bind(bind).await.map_err(|error| {
             let what = format!("cannot listen on {bind} (destination.takeover.bind)");
             Trouble::passing(&what, &error)
         })?;
@@ -198,7 +198,7 @@ impl Port {
     }
 }
 
-async fn accept(listener: TcpListener, admission: Arc<Admission>, logs: Arc<Logs>) {
+async fn accept(mut listener: Listener, admission: Arc<Admission>, logs: Arc<Logs>) {
     let places = Places::new(CONNECTIONS);
     let mut connections = JoinSet::new();
     loop {
@@ -226,8 +226,7 @@ async fn accept(listener: TcpListener, admission: Arc<Admission>, logs: Arc<Logs
     }
 }
 
-async fn serve(stream: TcpStream, admission: &Admission, logs: &Logs) -> io::Result<()> {
-    stream.set_nodelay(true)?;
+async fn serve(stream: Box<dyn Stream>, admission: &Admission, logs: &Logs) -> io::Result<()> {
     let mut peer = admission.admit(stream).await?;
     loop {
         let (header, request) = peer.request::<FetchRequest>().await?;
@@ -244,6 +243,7 @@ async fn serve(stream: TcpStream, admission: &Admission, logs: &Logs) -> io::Res
 mod tests {
     use bytes::BytesMut;
     use tokio::io::AsyncWriteExt;
+    use tokio::net::TcpStream;
     use tokio::sync::watch;
 
     use super::super::peer::read_frame;
@@ -270,7 +270,7 @@ mod tests {
         let logs = Arc::new(Logs::new(beats));
         let key = (TopicId([1; 16]), 0);
         logs.open(key, CutLog::new(7, None, LeaderEpoch(1)));
-        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let listener = Listener::bind(([127, 0, 0, 1], 0).into()).await.unwrap();
         let address = listener.local_addr().unwrap();
         let mut tasks = JoinSet::new();
         tasks.spawn(accept(listener, Arc::default(), logs));

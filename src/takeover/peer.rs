@@ -4,9 +4,10 @@ use std::io;
 use std::time::Duration;
 
 use bytes::{Buf, Bytes, BytesMut};
-use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::timeout;
 
+use crate::host::Stream;
 use crate::wire::bounded::Reader;
 use crate::wire::frame::{LENGTH_BYTES, RequestHeader, checked_length, encode_response};
 use crate::wire::schema::Request;
@@ -19,11 +20,6 @@ const RESERVED_BYTES: usize = 16 * 1024;
 
 /// The longest wait for the next request, and for a follower to take its answer.
 const PATIENCE: Duration = Duration::from_secs(30);
-
-/// A connection with or without TLS.
-pub(super) trait Stream: AsyncRead + AsyncWrite + Unpin + Send {}
-
-impl<S: AsyncRead + AsyncWrite + Unpin + Send> Stream for S {}
 
 /// The connection of a real broker.
 pub(super) struct Peer {

@@ -11,6 +11,7 @@ use super::topics::resolve;
 use super::words::refusal;
 use crate::cli::selection::Selection;
 use crate::domain::state::{DesiredState, PartitionState};
+use crate::host;
 use crate::wire::error_code::ErrorCode;
 use crate::wire::mirror_rpc::{
     DeleteClusterMirrorRequest, DescribedMirrorTopic, MirrorTopicName, MirrorTopicResult,
@@ -176,7 +177,7 @@ impl Order<'_> {
         }
         let gathered = gather(self.server, Some(self.mirror)).await?;
         for silent in &gathered.silent {
-            say(&mut io::stderr(), &unanswered(silent))?;
+            say(&mut host::stderr(), &unanswered(silent))?;
         }
         let mirror = find(&gathered, self.mirror)?;
         let resolved = resolve(selection, Some(mirror), |topic| change.useful(topic));
@@ -196,7 +197,7 @@ impl Order<'_> {
             topics_of(left_out),
             change.would()
         );
-        say(&mut io::stdout(), &line)?;
+        say(&mut host::stdout(), &line)?;
         Ok(None)
     }
 
@@ -209,7 +210,7 @@ impl Order<'_> {
             self.mirror,
             names.join(", ")
         );
-        let mut stderr = io::stderr();
+        let mut stderr = host::stderr();
         let asked = stderr
             .write_all(question.as_bytes())
             .and_then(|()| stderr.flush());
@@ -274,7 +275,7 @@ impl Order<'_> {
             "deleted"
         };
         match answer.error_code.ok() {
-            Ok(()) => say(&mut io::stdout(), &format!("{what}: {done}")).map(|()| true),
+            Ok(()) => say(&mut host::stdout(), &format!("{what}: {done}")).map(|()| true),
             Err(code) => Err(OperateError::Refused {
                 what,
                 code,
@@ -304,7 +305,7 @@ impl Order<'_> {
             });
         }
         let done = if self.dry_run { would } else { doing };
-        let mut stdout = io::stdout();
+        let mut stdout = host::stdout();
         let mut refused = 0_usize;
         for topic in &outcome.topics {
             let line = if topic.error_code.is_none() {

@@ -25,6 +25,7 @@ pub use self::server::{OperateError, ServerArgs};
 pub use self::topics::TopicArgs;
 use crate::cli::selection::{Selection, topic_list};
 use crate::config::NamePatterns;
+use crate::host;
 use crate::wire::mirror_rpc::{DescribeClusterMirrorsRequest, ListClusterMirrorsRequest};
 
 /// Pause between two refreshes of `describe --watch`.
@@ -205,7 +206,7 @@ async fn picture(args: &DescribeArgs) -> Result<Vec<u8>, OperateError> {
     if args.json {
         for silent in &gathered.silent {
             // Standard output has only JSON.
-            writeln!(io::stderr(), "{}", show::unanswered(silent)).ok();
+            writeln!(host::stderr(), "{}", show::unanswered(silent)).ok();
         }
         return json::partitions(&rows).map_err(|error| OperateError::Output(error.into()));
     }
@@ -218,7 +219,7 @@ async fn picture(args: &DescribeArgs) -> Result<Vec<u8>, OperateError> {
 }
 
 fn print(bytes: &[u8]) -> Result<(), OperateError> {
-    let mut stdout = io::stdout();
+    let mut stdout = host::stdout();
     stdout
         .write_all(bytes)
         .and_then(|()| stdout.flush())
@@ -307,7 +308,7 @@ pub async fn stop(args: &StopArgs) -> Result<bool, OperateError> {
         }
         Err(reason) => {
             // The exit code has the result if standard error is closed.
-            writeln!(io::stderr(), "no forecast of a failover: {reason}").ok();
+            writeln!(host::stderr(), "no forecast of a failover: {reason}").ok();
             args.limits.unknown()?;
         }
     }

@@ -5,13 +5,12 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use rustix::time::{ClockId, clock_gettime};
+use crate::host;
 
 /// The time since the machine was started, with the time that it slept (CLOCK_BOOTTIME). A process that was frozen, or whose
 /// machine was suspended, must notice that time has passed.
 pub fn boot_time() -> Duration {
-    // The system's answer is never negative.
-    Duration::try_from(clock_gettime(ClockId::Boottime)).unwrap_or_default()
+    host::boot_time()
 }
 
 /// The member has had no contact, or its membership has ended.

@@ -1,0 +1,97 @@
+//! The ports, clocks and standard streams of the machine. A simulation replaces them for its thread. Must not know their users.
+
+#[cfg(test)]
+pub(crate) mod simulated;
+
+use std::io::{self, Write};
+use std::net::SocketAddr;
+use std::time::{Duration, SystemTime};
+
+use rustix::time::{ClockId, clock_gettime};
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::net::TcpListener;
+
+/// A connection, with or without TLS.
+pub(crate) trait Stream: AsyncRead + AsyncWrite + Unpin + Send {}
+
+impl<S: AsyncRead + AsyncWrite + Unpin + Send> Stream for S {}
+
+/// An open port. Dropping it closes the port.
+#[derive(Debug)]
+pub(crate) enum Listener {
+    Tcp(TcpListener),
+    #[cfg(test)]
+    Simulated(simulated::Listener),
+}
+
+impl Listener {
+    pub(crate) async fn bind(address: SocketAddr) -> io::Result<Self> {
+        #[cfg(test)]
+        if simulated::is_active() {
+            return simulated::Listener::bind(address).map(Self::Simulated);
+        }
+        TcpListener::bind(address).await.map(Self::Tcp)
+    }
+
+    pub(crate) fn local_addr(&self) -> io::Result<SocketAddr> {
+        match self {
+            Self::Tcp(listener) => listener.local_addr(),
+            #[cfg(test)]
+            Self::Simulated(listener) => Ok(listener.address()),
+        }
+    }
+
+    /// The next connection and its peer. Cancel safe.
+    pub(crate) async fn accept(&mut self) -> io::Result<(Box<dyn Stream>, SocketAddr)> {
+        match self {
+            Self::Tcp(listener) => {
+                let (stream, peer) = listener.accept().await?;
+                // Responses are whole frames, so waiting for more bytes gains nothing. If the peer is gone, the first read says so.
+                stream.set_nodelay(true).ok();
+                Ok((Box::new(stream), peer))
+            }
+            #[cfg(test)]
+            Self::Simulated(listener) => {
+                Ok((Box::new(listener.accept().await), listener.address()))
+            }
+        }
+    }
+}
+
+#[expect(
+    clippy::disallowed_methods,
+    reason = "the one place where the wall clock is read"
+)]
+pub(crate) fn wall_clock() -> SystemTime {
+    #[cfg(test)]
+    if let Some(now) = simulated::now() {
+        return SystemTime::UNIX_EPOCH + now;
+    }
+    SystemTime::now()
+}
+
+/// CLOCK_BOOTTIME.
+pub(crate) fn boot_time() -> Duration {
+    #[cfg(test)]
+    if let Some(now) = simulated::now() {
+        return now;
+    }
+    // The system's answer is never negative.
+    Duration::try_from(clock_gettime(ClockId::Boottime)).unwrap_or_default()
+}
+
+pub(crate) fn stdout() -> Box<dyn Write + Send> {
+    #[cfg(test)]
+    if simulated::is_active() {
+        return Box::new(simulated::Output::Stdout);
+    }
+    Box::new(io::stdout())
+}
+
+pub(crate) fn stderr() -> Box<dyn Write + Send> {
+    #[cfg(test)]
+    if simulated::is_active() {
+        return Box::new(simulated::Output::Stderr);
+    }
+    Box::new(io::stderr())
+}

@@ -1,0 +1,121 @@
+//! A machine in memory for one thread: pipes instead of sockets, tokio's clock instead of the system's, and captured output.
+
+#![cfg(test)]
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::io::{self, Write};
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use tokio::io::DuplexStream;
+use tokio::sync::mpsc;
+use tokio::time::Instant;
+
+/// The wall clock at the start of a simulation, in the year 2027.
+const START: Duration = Duration::from_secs(1_800_000_000);
+
+struct Machine {
+    started: Instant,
+    ports: BTreeMap<u16, mpsc::Sender<DuplexStream>>,
+    stdout: Vec<u8>,
+    stderr: Vec<u8>,
+}
+
+thread_local! {
+    static MACHINE: RefCell<Option<Machine>> = const { RefCell::new(None) };
+}
+
+/// Gives this thread a new machine. Needs a runtime with a paused clock.
+pub(crate) fn start() {
+    MACHINE.set(Some(Machine {
+        started: Instant::now(),
+        ports: BTreeMap::new(),
+        stdout: Vec::new(),
+        stderr: Vec::new(),
+    }));
+}
+
+pub(crate) fn is_active() -> bool {
+    MACHINE.with_borrow(Option::is_some)
+}
+
+/// The time since 1970.
+pub(crate) fn now() -> Option<Duration> {
+    MACHINE.with_borrow(|machine| Some(START + machine.as_ref()?.started.elapsed()))
+}
+
+fn with_machine<T>(work: impl FnOnce(&mut Machine) -> T) -> T {
+    MACHINE.with_borrow_mut(|machine| work(machine.as_mut().unwrap()))
+}
+
+/// All hosts share the ports.
+pub(crate) fn connect(port: u16) -> io::Result<DuplexStream> {
+    let (ours, theirs) = tokio::io::duplex(1 << 20);
+    let listener = with_machine(|machine| machine.ports.get(&port).cloned());
+    match listener.map(|listener| listener.try_send(theirs)) {
+        Some(Ok(())) => Ok(ours),
+        Some(Err(_)) | None => Err(io::ErrorKind::ConnectionRefused.into()),
+    }
+}
+
+#[derive(Debug)]
+pub(crate) struct Listener {
+    address: SocketAddr,
+    connections: mpsc::Receiver<DuplexStream>,
+}
+
+impl Listener {
+    pub(crate) fn bind(address: SocketAddr) -> io::Result<Self> {
+        let (sender, connections) = mpsc::channel(128);
+        with_machine(|machine| {
+            let known = machine.ports.get(&address.port());
+            if known.is_some_and(|known| !known.is_closed()) {
+                return Err(io::ErrorKind::AddrInUse.into());
+            }
+            machine.ports.insert(address.port(), sender);
+            Ok(Self {
+                address,
+                connections,
+            })
+        })
+    }
+
+    pub(crate) fn address(&self) -> SocketAddr {
+        self.address
+    }
+
+    pub(crate) async fn accept(&mut self) -> DuplexStream {
+        self.connections.recv().await.unwrap()
+    }
+}
+
+#[derive(Clone, Copy)]
+pub(crate) enum Output {
+    Stdout,
+    Stderr,
+}
+
+impl Output {
+    fn buffer(self, machine: &mut Machine) -> &mut Vec<u8> {
+        match self {
+            Self::Stdout => &mut machine.stdout,
+            Self::Stderr => &mut machine.stderr,
+        }
+    }
+
+    /// The text that was written since the last call.
+    pub(crate) fn take(self) -> String {
+        String::from_utf8(with_machine(|machine| std::mem::take(self.buffer(machine)))).unwrap()
+    }
+}
+
+impl Write for Output {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        with_machine(|machine| self.buffer(machine).write(bytes))
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
