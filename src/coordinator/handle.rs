@@ -108,7 +108,7 @@ impl Handle {
             .count()
     }
 
-    async fn ask<T: Send + 'static>(
+    pub(super) async fn ask<T: Send + 'static>(
         &self,
         place: impl FnOnce(i32) -> i32 + Send,
         act: impl FnOnce(&mut Draft<'_>) -> T + Send + 'static,

@@ -25,6 +25,7 @@
 
 mod actor;
 mod earlier;
+mod groups;
 mod handle;
 #[cfg(test)]
 mod in_memory;

@@ -7,6 +7,7 @@ use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 use tokio::sync::watch;
 
 use crate::domain::acls::AclRule;
+use crate::domain::group_records::{GroupKey, GroupRecords};
 use crate::domain::recreate::OnDivergence;
 use crate::domain::route;
 use crate::domain::shard::Shard;
@@ -389,6 +390,21 @@ impl ReadModel {
             .iter()
             .flat_map(|followed| followed.shown().copied_acls(of));
         all.cloned().collect()
+    }
+
+    /// The records of a mirror about groups, while their keys fit.
+    pub(crate) fn group_records(
+        &self,
+        of: &Arc<str>,
+        fits: impl Fn(&GroupKey) -> bool,
+    ) -> GroupRecords {
+        let shards = self.read();
+        let all = shards.iter().flat_map(|followed| {
+            let records = followed.shown().group_records(of);
+            records.take_while(|(key, _)| fits(key))
+        });
+        all.map(|(key, value)| (key.clone(), value.clone()))
+            .collect()
     }
 
     /// Every partition of a mirror that has a state.

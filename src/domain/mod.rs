@@ -14,6 +14,7 @@ pub mod distance;
 pub mod drill;
 pub mod error_chain;
 pub mod forecast;
+pub(crate) mod group_records;
 pub mod groups;
 pub mod lag;
 pub mod pace;

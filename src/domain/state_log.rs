@@ -7,6 +7,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use super::acls::AclRule;
+pub use super::group_records::{GroupKey, GroupValue, OwnCommits};
 use super::state::{DesiredState, PartitionState};
 use super::types::{LeaderEpoch, TopicId, TopicPartition};
 
@@ -100,6 +101,13 @@ pub enum StateKey {
         /// The topic.
         topic: Arc<str>,
     },
+    /// Types 9, 10 and 20: the commits and configs of groups.
+    Group {
+        /// The mirror.
+        mirror: Arc<str>,
+        /// The subject of the record.
+        key: GroupKey,
+    },
     /// Type 5: an ACL that a mirror has created at the destination, or is about to create.
     CopiedAcl {
         /// The mirror.
@@ -117,6 +125,7 @@ impl StateKey {
             Self::LastMirrorEpochs(one) | Self::Partition(one) => Some(&one.mirror),
             Self::Topic { mirror, .. }
             | Self::Mirror { mirror }
+            | Self::Group { mirror, .. }
             | Self::CopiedAcl { mirror, .. } => Some(mirror),
         }
     }
@@ -356,6 +365,8 @@ pub enum StateValue {
     Mirror(MirrorValue),
     /// Of [`StateKey::StoppedTopic`].
     StoppedTopic(StoppedTopicValue),
+    /// Of [`StateKey::Group`].
+    Group(GroupValue),
     /// Of [`StateKey::CopiedAcl`].
     CopiedAcl(CopiedAclValue),
 }
@@ -367,6 +378,7 @@ impl StateValue {
             Self::Coordinator(_)
             | Self::LastMirrorEpochs(_)
             | Self::StoppedTopic(_)
+            | Self::Group(_)
             | Self::CopiedAcl(_) => None,
             Self::Partition(value) => Some(value.state_epoch),
             Self::Topic(value) => Some(value.state_epoch),

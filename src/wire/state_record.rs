@@ -8,6 +8,7 @@ use bytes::Bytes;
 use thiserror::Error;
 
 use super::bounded::{DecodeError, EncodeError, Reader, Writer};
+use super::group_record::{self, COMMITS, CONFIGS, INHERITED};
 use super::schema::{Field, Layout, wire_struct};
 use crate::domain::acls::{AclRule, Operation, PatternType, Permission, ResourceType};
 use crate::domain::state::{DesiredState, PartitionState};
@@ -296,6 +297,7 @@ pub fn encode(record: &StateRecord) -> Result<(Bytes, Option<Bytes>), EncodeErro
             };
             put_key(&mut key, STOPPED_TOPIC, &fields);
         }
+        StateKey::Group { mirror, key: rest } => group_record::put_key(&mut key, KEY, mirror, rest),
         StateKey::CopiedAcl { mirror, rule } => {
             let fields = CopiedAclKey {
                 mirror_name: Arc::clone(mirror),
@@ -392,6 +394,7 @@ fn encode_value(value: &StateValue) -> Result<Bytes, EncodeError> {
             destination_topic_id: value.destination_topic_id,
         }
         .encode(VALUE, &mut w),
+        StateValue::Group(value) => group_record::put_value(&mut w, VALUE, value),
         StateValue::CopiedAcl(value) => CopiedAclFields {
             time_ms: value.time_ms,
         }
@@ -425,6 +428,10 @@ pub fn decode(key: Option<&Bytes>, value: Option<&Bytes>) -> Result<StateRecord,
         STOPPED_TOPIC => StateKey::StoppedTopic {
             topic: StoppedTopicKey::decode(KEY, &mut r)?.topic_name,
         },
+        COMMITS | INHERITED | CONFIGS => {
+            let (mirror, key) = group_record::key(type_id, KEY, &mut r)?;
+            StateKey::Group { mirror, key }
+        }
         COPIED_ACL => copied_acl(CopiedAclKey::decode(KEY, &mut r)?)?,
         other => return Err(StateRecordError::UnknownType(other)),
     };
@@ -541,6 +548,9 @@ fn decode_value(type_id: i16, bytes: Bytes) -> Result<StateValue, StateRecordErr
                 mirror: fields.mirror_name,
                 destination_topic_id: fields.destination_topic_id,
             })
+        }
+        COMMITS | INHERITED | CONFIGS => {
+            StateValue::Group(group_record::value(type_id, VALUE, &mut r)?)
         }
         COPIED_ACL => {
             let fields = CopiedAclFields::decode(VALUE, &mut r)?;

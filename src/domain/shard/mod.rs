@@ -3,6 +3,7 @@
 
 mod acls;
 mod draft;
+mod groups;
 mod mirrors;
 mod partitions;
 mod read_only;

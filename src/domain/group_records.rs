@@ -1,0 +1,140 @@
+//! The records of the state topic about consumer groups. Must not know their encoding, nor decide when they are written.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+/// In place of an offset in [`OwnCommits::offsets`]: every offset of the partition.
+pub(crate) const ANY_OFFSET: i64 = -1;
+
+/// An end offset for each of some partitions of a topic.
+pub(crate) type Ends = BTreeMap<i32, i64>;
+
+/// The records of one mirror.
+pub(crate) type GroupRecords = BTreeMap<GroupKey, GroupValue>;
+
+/// The key of a record, without its mirror.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
+pub enum GroupKey {
+    /// Type 10: a topic whose destination has commits from before the present copy. The record exists until each group with such
+    /// commits has a record of type 9.
+    Inherited {
+        /// The topic.
+        topic: Arc<str>,
+    },
+    /// Type 9: the commits of a group in a topic of the destination.
+    Commits {
+        /// The topic.
+        topic: Arc<str>,
+        /// The group.
+        group: Arc<str>,
+    },
+    /// Type 20: the configs of a group at the destination.
+    Configs {
+        /// The group.
+        group: Arc<str>,
+    },
+}
+
+/// The value of a record.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum GroupValue {
+    /// Of [`GroupKey::Inherited`]: the ends of the logs at the start of the copy, by partition.
+    Inherited(Ends),
+    /// Of [`GroupKey::Commits`].
+    Commits(OwnCommits),
+    /// Of [`GroupKey::Configs`]: the keys that truemirror has copied, or is about to copy.
+    Configs(BTreeSet<Arc<str>>),
+}
+
+/// The commits of one group in one destination topic that truemirror may replace by lower offsets.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct OwnCommits {
+    /// Partition and offset of each commit that truemirror has made, is about to make, or has inherited. -1 matches every offset.
+    pub offsets: BTreeSet<(i32, i64)>,
+    /// By partition, the offset to which the group must go back. The records that it has read from there on are gone.
+    pub limits: Ends,
+}
+
+impl OwnCommits {
+    /// The record of a group that has committed `offsets` before a copy began at `ends`.
+    pub(crate) fn inherited(offsets: impl IntoIterator<Item = (i32, i64)>, ends: &Ends) -> Self {
+        let mut own = Self::default();
+        for (partition, offset) in offsets {
+            own.offsets.insert((partition, offset));
+            if let Some(&end) = ends.get(&partition).filter(|end| offset > **end) {
+                own.offsets.insert((partition, end));
+                own.limits.insert(partition, end);
+            }
+        }
+        own
+    }
+
+    /// True if truemirror may replace this commit.
+    pub(crate) fn has(&self, partition: i32, offset: i64) -> bool {
+        self.offsets.contains(&(partition, offset))
+            || self.offsets.contains(&(partition, ANY_OFFSET))
+    }
+}
+
+/// Adds `more` to `ends`. Of two ends of a partition the lower end stays.
+pub(crate) fn keep_lower(ends: &mut Ends, more: &Ends) {
+    for (partition, end) in more {
+        let known = ends.entry(*partition).or_insert(*end);
+        *known = (*known).min(*end);
+    }
+}
+
+/// The topics with inherited commits, each with the ends of its logs.
+pub(crate) fn inherited_topics(records: &GroupRecords) -> BTreeMap<Arc<str>, Ends> {
+    let first = records.iter().map_while(|record| match record {
+        (GroupKey::Inherited { topic }, GroupValue::Inherited(ends)) => {
+            Some((Arc::clone(topic), ends.clone()))
+        }
+        _ => None,
+    });
+    first.collect()
+}
+
+/// The key of a group's commits in a topic.
+pub(crate) fn commits_key(topic: &Arc<str>, group: &Arc<str>) -> GroupKey {
+    GroupKey::Commits {
+        topic: Arc::clone(topic),
+        group: Arc::clone(group),
+    }
+}
+
+/// The recorded commits of a group in a topic.
+pub(crate) fn own_commits<'r>(
+    records: &'r GroupRecords,
+    topic: &Arc<str>,
+    group: &Arc<str>,
+) -> Option<&'r OwnCommits> {
+    match records.get(&commits_key(topic, group))? {
+        GroupValue::Commits(own) => Some(own),
+        GroupValue::Inherited(_) | GroupValue::Configs(_) => None,
+    }
+}
+
+/// All recorded commits, each with its topic and its group.
+pub(crate) fn all_commits(
+    records: &GroupRecords,
+) -> impl Iterator<Item = (&Arc<str>, &Arc<str>, &OwnCommits)> {
+    records.iter().filter_map(|record| match record {
+        (GroupKey::Commits { topic, group }, GroupValue::Commits(own)) => Some((topic, group, own)),
+        _ => None,
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_an_inherited_offset_behind_the_end_must_go_back() {
+        let ends = Ends::from([(0, 100), (1, 100), (2, 100)]);
+        let own = OwnCommits::inherited([(0, 150), (1, 100), (2, 7), (3, 900)], &ends);
+        assert_eq!(own.limits, Ends::from([(0, 100)]));
+        let offsets = [(0, 100), (0, 150), (1, 100), (2, 7), (3, 900)];
+        assert_eq!(own.offsets, offsets.into());
+    }
+}

@@ -1,0 +1,182 @@
+//! Records the commits and configs of groups that belong to a mirror. Must not decide which commits these are.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use super::{Draft, Shard};
+use crate::domain::group_records::{
+    ANY_OFFSET, Ends, GroupKey, GroupRecords, GroupValue, inherited_topics, keep_lower,
+};
+use crate::domain::state_log::{StateKey, StateValue};
+
+fn state_key(mirror: &Arc<str>, key: GroupKey) -> StateKey {
+    let mirror = Arc::clone(mirror);
+    StateKey::Group { mirror, key }
+}
+
+impl Shard {
+    /// The records of a mirror about groups, from the key `first` on.
+    fn group_records_from(
+        &self,
+        of: &Arc<str>,
+        first: GroupKey,
+    ) -> impl Iterator<Item = (&GroupKey, &GroupValue)> {
+        let records = self.values.range(state_key(of, first)..);
+        records.map_while(move |(key, stored)| match (key, &stored.value) {
+            (StateKey::Group { mirror, key }, StateValue::Group(value)) if mirror == of => {
+                Some((key, value))
+            }
+            _ => None,
+        })
+    }
+
+    /// The records of a mirror about groups, in the order of their keys.
+    pub(crate) fn group_records(
+        &self,
+        of: &Arc<str>,
+    ) -> impl Iterator<Item = (&GroupKey, &GroupValue)> {
+        self.group_records_from(of, GroupKey::Inherited { topic: "".into() })
+    }
+}
+
+impl Draft<'_> {
+    /// The new records of a mirror about groups, from the key `first` on and while their keys fit.
+    fn group_range(
+        &self,
+        of: &Arc<str>,
+        first: GroupKey,
+        fits: impl Fn(&GroupKey) -> bool,
+    ) -> GroupRecords {
+        let logged = self.shard.group_records_from(of, first);
+        let logged = logged.map(|(key, _)| key).take_while(|key| fits(key));
+        let drafted = self.latest.keys().filter_map(|key| match key {
+            StateKey::Group { mirror, key } if mirror == of && fits(key) => Some(key),
+            _ => None,
+        });
+        let records = logged.chain(drafted).filter_map(|key| {
+            match self.get(&state_key(of, key.clone()))? {
+                StateValue::Group(value) => Some((key.clone(), value.clone())),
+                _ => None,
+            }
+        });
+        records.collect()
+    }
+
+    /// The new records of a mirror about groups.
+    pub(crate) fn group_records(&self, mirror: &Arc<str>) -> GroupRecords {
+        self.group_range(mirror, GroupKey::Inherited { topic: "".into() }, |_| true)
+    }
+
+    fn inherited(&self, mirror: &Arc<str>) -> BTreeMap<Arc<str>, Ends> {
+        let first = GroupKey::Inherited { topic: "".into() };
+        let fits = |key: &GroupKey| matches!(key, GroupKey::Inherited { .. });
+        inherited_topics(&self.group_range(mirror, first, fits))
+    }
+
+    fn put_group(&mut self, mirror: &Arc<str>, key: GroupKey, value: Option<GroupValue>) {
+        let (key, value) = (state_key(mirror, key), value.map(StateValue::Group));
+        if self.get(&key) != value.as_ref() {
+            self.put(key, value);
+        }
+    }
+
+    /// Writes or removes records about groups. `inherited` are the topics with inherited commits that the caller has seen. Returns false
+    /// and writes nothing if these topics have changed since, or if the mirror is being deleted.
+    pub(crate) fn write_groups(
+        &mut self,
+        mirror: &Arc<str>,
+        inherited: &BTreeMap<Arc<str>, Ends>,
+        changes: Vec<(GroupKey, Option<GroupValue>)>,
+    ) -> bool {
+        let exists = self.mirror(mirror).is_some_and(|mirror| !mirror.deleting);
+        if !exists || self.inherited(mirror) != *inherited {
+            return false;
+        }
+        for (key, value) in changes {
+            self.put_group(mirror, key, value);
+        }
+        true
+    }
+
+    /// Records that the copy of a topic starts at `ends`, and that all commits at the destination date from before the copy.
+    pub(crate) fn inherit_commits(&mut self, mirror: &Arc<str>, topic: &Arc<str>, ends: &Ends) {
+        let mut lowest = self.inherited(mirror).remove(topic).unwrap_or_default();
+        keep_lower(&mut lowest, ends);
+        let first = GroupKey::Commits {
+            topic: Arc::clone(topic),
+            group: "".into(),
+        };
+        let fits =
+            |key: &GroupKey| matches!(key, GroupKey::Commits { topic: of, .. } if of == topic);
+        for (key, value) in self.group_range(mirror, first, fits) {
+            // A group that must still go back keeps its record: an earlier limit can be lower than the new end.
+            let kept = match value {
+                GroupValue::Commits(mut own) if !own.limits.is_empty() => {
+                    keep_lower(&mut own.limits, ends);
+                    let partitions = ends.keys();
+                    own.offsets
+                        .extend(partitions.map(|partition| (*partition, ANY_OFFSET)));
+                    Some(GroupValue::Commits(own))
+                }
+                _ => None,
+            };
+            self.put_group(mirror, key, kept);
+        }
+        let topic = Arc::clone(topic);
+        let value = GroupValue::Inherited(lowest);
+        self.put_group(mirror, GroupKey::Inherited { topic }, Some(value));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::domain::group_records::{OwnCommits, commits_key, own_commits};
+
+    fn change<T>(shard: &mut Shard, act: impl FnOnce(&mut Draft<'_>) -> T) -> T {
+        let mut draft = Draft::new(shard);
+        let outcome = act(&mut draft);
+        for record in draft.into_records() {
+            shard.apply(0, record);
+        }
+        outcome
+    }
+
+    #[test]
+    fn a_cut_makes_all_commits_of_its_topic_inherited_and_keeps_the_lowest_limits() {
+        let [mirror, cut, other, idle, busy]: [Arc<str>; 5] =
+            ["m", "cut", "other", "idle", "busy"].map(Arc::from);
+        let commits = |offset| {
+            let own = OwnCommits::inherited([(0, offset)], &Ends::from([(0, 50)]));
+            Some(GroupValue::Commits(own))
+        };
+        let changes = vec![
+            (commits_key(&cut, &idle), commits(40)),
+            (commits_key(&cut, &busy), commits(60)),
+            (commits_key(&other, &idle), commits(40)),
+        ];
+        let mut shard = Shard::default();
+        let none = BTreeMap::new();
+        let records = change(&mut shard, |draft| {
+            assert!(!draft.write_groups(&mirror, &none, changes.clone()));
+            draft.remember_mirror(&mirror, &"source".into(), false, 0);
+            assert!(draft.write_groups(&mirror, &none, changes.clone()));
+            draft.inherit_commits(&mirror, &cut, &Ends::from([(0, 80), (1, 9)]));
+            draft.group_records(&mirror)
+        });
+        assert_eq!(own_commits(&records, &cut, &idle), None);
+        assert!(own_commits(&records, &other, &idle).is_some());
+        let limits = &own_commits(&records, &cut, &busy).unwrap().limits;
+        assert_eq!(*limits, Ends::from([(0, 50), (1, 9)]));
+        let records = change(&mut shard, |draft| {
+            draft.inherit_commits(&mirror, &cut, &Ends::from([(0, 90), (1, 5)]));
+            // This caller has read the records before the cut.
+            assert!(!draft.write_groups(&mirror, &none, changes));
+            draft.group_records(&mirror)
+        });
+        let inherited = [(cut, Ends::from([(0, 80), (1, 5)]))];
+        assert_eq!(inherited_topics(&records), inherited.into());
+        change(&mut shard, |draft| draft.forget_mirror(&mirror));
+        assert!(shard.is_empty());
+    }
+}
