@@ -24,6 +24,7 @@ pub mod login;
 pub mod oauth;
 pub mod offsets;
 pub mod peer;
+pub(crate) mod permissions;
 mod pool;
 pub mod quotas;
 pub(crate) mod random;

@@ -5,7 +5,6 @@ mod clusters;
 mod copied;
 mod group;
 mod groups;
-mod permissions;
 mod ports;
 mod prefix;
 mod read_only;
@@ -27,6 +26,7 @@ use crate::coordinator::ReadModel;
 use crate::domain::error_chain::chain;
 use crate::kafka::admin::describe_broker_configs;
 use crate::kafka::cluster::Side;
+use crate::kafka::permissions;
 
 /// Checks everything that the daemon needs. A silent cluster takes at most a few times `connect_timeout` and `request_timeout`.
 pub async fn check(config: &Config) -> CheckReport {

@@ -7,27 +7,28 @@ use std::time::Duration;
 use kafka_protocol::messages::MetadataRequest;
 use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
 
-use crate::kafka::connection::{Connection, RequestError};
+use super::connection::{Connection, RequestError};
 use crate::wire::api::admin::text;
+use crate::wire::error_code::ErrorCode;
 
 /// An ACL operation: its name in Kafka's tools and its code (`AclOperation`).
-pub(super) type Operation = (&'static str, u32);
+pub(crate) type Operation = (&'static str, u32);
 
-pub(super) const READ: Operation = ("Read", 3);
-pub(super) const WRITE: Operation = ("Write", 4);
-pub(super) const DELETE: Operation = ("Delete", 6);
-pub(super) const ALTER: Operation = ("Alter", 7);
-pub(super) const DESCRIBE: Operation = ("Describe", 8);
-pub(super) const CLUSTER_ACTION: Operation = ("ClusterAction", 9);
-pub(super) const DESCRIBE_CONFIGS: Operation = ("DescribeConfigs", 10);
-pub(super) const ALTER_CONFIGS: Operation = ("AlterConfigs", 11);
+pub(crate) const READ: Operation = ("Read", 3);
+pub(crate) const WRITE: Operation = ("Write", 4);
+pub(crate) const DELETE: Operation = ("Delete", 6);
+pub(crate) const ALTER: Operation = ("Alter", 7);
+pub(crate) const DESCRIBE: Operation = ("Describe", 8);
+pub(crate) const CLUSTER_ACTION: Operation = ("ClusterAction", 9);
+pub(crate) const DESCRIBE_CONFIGS: Operation = ("DescribeConfigs", 10);
+pub(crate) const ALTER_CONFIGS: Operation = ("AlterConfigs", 11);
 
 /// Topics of one request.
 const AT_ONCE: usize = 500;
 
 /// The allowed operations of each topic, one bit per code. Leaves out topics without this information. Without an authorizer all
-/// bits are set.
-pub(super) async fn allowed(
+/// bits are set. A topic need not exist.
+pub(crate) async fn allowed(
     connection: &Connection,
     topics: &[Arc<str>],
     timeout: Duration,
@@ -41,7 +42,11 @@ pub(super) async fn allowed(
             .with_include_topic_authorized_operations(true);
         let answer = connection.call(&request, timeout).await?;
         for topic in answer.topics {
-            let allowed = topic.topic_authorized_operations;
+            // Brokers list no operations to a user without Describe, which every other right on a topic implies.
+            let allowed = match ErrorCode(topic.error_code) {
+                ErrorCode::TOPIC_AUTHORIZATION_FAILED => 0,
+                _ => topic.topic_authorized_operations,
+            };
             if let Some(name) = topic.name
                 && allowed != i32::MIN
             {
@@ -53,14 +58,14 @@ pub(super) async fn allowed(
 }
 
 /// The names of the operations of `needed` that `allowed` lacks.
-pub(super) fn missing(allowed: i32, needed: &[Operation]) -> Vec<&'static str> {
+pub(crate) fn missing(allowed: i32, needed: &[Operation]) -> Vec<&'static str> {
     let lacks = |code: u32| (allowed >> code) & 1 == 0;
     let missing = needed.iter().filter(|(_, code)| lacks(*code));
     missing.map(|(name, _)| *name).collect()
 }
 
 /// True if `allowed` certainly lacks the operation. A broker that does not show our rights sends `i32::MIN`.
-pub(super) fn lacks(allowed: i32, operation: Operation) -> bool {
+pub(crate) fn lacks(allowed: i32, operation: Operation) -> bool {
     allowed != i32::MIN && !missing(allowed, &[operation]).is_empty()
 }
 
