@@ -178,6 +178,23 @@ async fn names_and_reasons_are_text_whatever_they_contain() {
 }
 
 #[tokio::test]
+async fn a_rescue_that_waits_for_a_right_gets_no_advice_to_delete() {
+    let mut status = healthy(1);
+    let failed = &mut status.mirrors[0].partitions[0];
+    failed.state = PartitionState::Failed;
+    failed.permanent = true;
+    failed.reason = Some(
+        "source and destination differ at offset 17; truemirror waits at an obstacle: grant Create"
+            .to_owned(),
+    );
+    let page = opened(status, Access::default(), "").await;
+    for words in ["remove this obstacle", "Retry: no command is needed"] {
+        assert!(page.contains(words), "{words} in {page}");
+    }
+    assert!(!page.contains("--delete"), "{page}");
+}
+
+#[tokio::test]
 async fn a_dead_source_is_said_with_the_remedy() {
     let mut status = healthy(10);
     let mirror = &mut status.mirrors[0];

@@ -205,8 +205,8 @@ pub fn next_step(source: i32, destination: Option<i32>) -> Step {
         Some(found) if found == source => Step::Nothing,
         Some(found) => Step::Refuse {
             reason: format!(
-                "the destination topic has {found} partitions, the source's has {source}: delete the destination topic if nobody needs \
-                 its records, add partitions at the source, or exclude the topic. If the deleted topic returns at once, a client creates \
+                "the destination topic has {found} partitions, the source's has {source}: add partitions at the source, or exclude the \
+                 topic, or first save its records and then delete the destination topic. If the deleted topic returns at once, a client creates \
                  it (auto.create.topics.enable): stop that client first"
             ),
         },

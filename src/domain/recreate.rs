@@ -20,6 +20,7 @@
 
 use super::state::{DesiredState, PartitionState};
 use super::state_log::{Divergence, PartitionValue};
+use super::status::with_command;
 use super::types::TopicId;
 
 /// Reaction to a destination topic that is ahead of its source or differs from it (`mirror.policy.on_divergence`).
@@ -39,7 +40,8 @@ impl OnDivergence {
     pub const fn remedy(self) -> &'static str {
         match self {
             Self::Fail => {
-                "delete the destination topic, then run truemirror recover, or set on_divergence = \"recreate\" to do both automatically"
+                "do not delete the destination topic by hand, it can have records that the source lacks: set on_divergence = \"recreate\" or \
+                 \"truncate\", which save them first unless rescue = false, or remove the cause and run truemirror recover"
             }
             Self::Recreate => {
                 "the destination topic is to be deleted and mirrored again (on_divergence = \"recreate\")"
@@ -49,6 +51,57 @@ impl OnDivergence {
             }
         }
     }
+}
+
+/// Text in front of an obstacle that truemirror tries again.
+const WAITS: &str = "; truemirror waits at an obstacle: ";
+
+/// Text in front of an obstacle that ends the repair.
+const GIVEN_UP: &str = ", which cannot be done: ";
+
+/// The beginnings of all remedies that a state topic can have. Earlier versions wrote the last one.
+const REMEDIES: [&str; 4] = [
+    "; do not delete the destination topic by hand",
+    "; the destination topic is to be deleted",
+    "; the records that only the destination has are to be removed",
+    "; delete the destination topic, then run",
+];
+
+/// The state of the repair of a topic.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Repair<'a> {
+    /// No obstacle is known.
+    Unhindered,
+    /// truemirror tries again until this obstacle is gone.
+    Waits(&'a str),
+    /// An operator must remove this obstacle.
+    GivenUp(&'a str),
+}
+
+/// The reason of a partition with a divergence, as it must read now: the recorded difference, the remedy of the present policy, and the
+/// present obstacle.
+pub fn present_reason(
+    value: &PartitionValue,
+    policy: OnDivergence,
+    repair: Repair<'_>,
+    (mirror, topic): (&str, &str),
+) -> String {
+    let words = value.error_message.as_deref().unwrap_or_default();
+    let words = words.split_once(WAITS).map_or(words, |(words, _)| words);
+    let mut reason = words.to_owned();
+    // A partition that only waits for another one has no remedy.
+    if value.divergence.is_some_and(|found| found.offset >= 0) {
+        let remedy_at = REMEDIES.iter().filter_map(|start| words.rfind(start)).max();
+        reason.truncate(remedy_at.unwrap_or(words.len()));
+        reason.push_str("; ");
+        reason.push_str(&with_command(policy.remedy(), mirror, topic));
+    }
+    let obstacle = match repair {
+        Repair::Unhindered => return reason,
+        Repair::Waits(obstacle) => format!("{WAITS}{obstacle}"),
+        Repair::GivenUp(obstacle) => format!("{GIVEN_UP}{obstacle}"),
+    };
+    reason + &with_command(&obstacle, mirror, topic)
 }
 
 /// The known facts about a topic.
@@ -420,5 +473,45 @@ mod tests {
             assert_eq!((marked, there, deleted), (None, Some(Y), 1), "{seen:?}");
             assert!(partitions.iter().all(|(_, value)| begins_anew(value, Y, Y)));
         }
+    }
+
+    #[test]
+    fn a_reason_has_the_present_remedy_and_only_the_present_obstacle() {
+        let reason = |words: &str, offset, policy, repair| {
+            let value = PartitionValue {
+                error_message: Some(words.into()),
+                divergence: Some(Divergence {
+                    destination_topic_id: TopicId([1; 16]),
+                    offset,
+                }),
+                ..PartitionValue::default()
+            };
+            present_reason(&value, policy, repair, ("m", "t"))
+        };
+        let recreate = OnDivergence::Recreate;
+        let plain = format!("differs; {}", recreate.remedy());
+        let released = "differs; delete the destination topic, then run truemirror recover --mirror m --topics t";
+        assert_eq!(reason(released, 5, recreate, Repair::Unhindered), plain);
+        let waits = reason(&plain, 5, recreate, Repair::Waits("a"));
+        assert_eq!(
+            waits,
+            format!("{plain}; truemirror waits at an obstacle: a")
+        );
+        assert_eq!(
+            reason(
+                &waits,
+                5,
+                recreate,
+                Repair::GivenUp("run truemirror recover")
+            ),
+            format!("{plain}, which cannot be done: run truemirror recover --mirror m --topics t")
+        );
+        for policy in [OnDivergence::Fail, recreate, OnDivergence::Truncate] {
+            let other = reason(&waits, 5, policy, Repair::Unhindered);
+            assert_eq!(reason(&other, 5, recreate, Repair::Unhindered), plain);
+        }
+        let aside = reason("aside", -1, recreate, Repair::Waits("a"));
+        assert_eq!(aside, "aside; truemirror waits at an obstacle: a");
+        assert_eq!(reason(&aside, -1, recreate, Repair::Unhindered), "aside");
     }
 }

@@ -24,6 +24,12 @@ pub fn rescue_topic(topic: &str, at_ms: i64) -> Arc<str> {
     format!("{}{ending}", shortened(topic, room)).into()
 }
 
+/// The common beginning of the names of all rescue topics of a topic.
+pub fn rescue_prefix(topic: &str) -> String {
+    let name = rescue_topic(topic, 0);
+    name.trim_end_matches(&utc(0)).to_owned()
+}
+
 /// The name, or its beginning and a checksum of all of it if it has more than `room` characters.
 pub(super) fn shortened(name: &str, room: usize) -> String {
     if name.len() <= room {

@@ -177,7 +177,7 @@ async fn check_and_plan_name_the_existing_topics_that_would_be_deleted() {
             "recreate",
             "run will delete the topic and copy it again",
         ),
-        ("fail", "refused", "delete the destination topic"),
+        ("fail", "refused", "do not delete the destination topic"),
     ] {
         let policy = format!("[mirror.policy]\non_divergence = \"{policy}\"\n");
         let text = config(&from, &to, &[&empty, &other], &policy);

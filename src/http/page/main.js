@@ -53,7 +53,7 @@ function render() {
   show(at("process"), `${status.sidecar}, version ${status.version}`);
   show(at("headline"), headline(all));
   show(at("notes"), notes(all));
-  show(at("to-do"), toDo(status, all, obstacles, remedies));
+  show(at("to-do"), toDo(all, obstacles, remedies));
 
   renderMirrors();
   for (const button of document.querySelectorAll("[data-hours]")) {

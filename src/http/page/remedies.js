@@ -23,12 +23,6 @@ function readRemedies(markdown) {
 const remedyOf = (reason, rows) =>
   rows.find(({ patterns }) => patterns.some((pattern) => pattern.test(reason))) ?? { cause: "", remedy: "follow the reason" };
 
-/** The commands behind "mirror the topic again". */
-function mirrorAgain(one, status) {
-  const servers = quoted(status.destination.bootstrap_servers.join(","));
-  return [`kafka-topics.sh --bootstrap-server ${servers} --delete --topic ${quoted(one.topic)}`, recover(one)];
-}
-
 /** FAILED partitions, together where topic and reason are the same but for numbers. */
 function failuresOf(partitions) {
   const found = new Map();

@@ -23,10 +23,10 @@ const LISTED = 20;
 const more = (all) => (all.length > LISTED ? element("li", {}, `${count(all.length - LISTED)} more`) : null);
 
 /** The work of the operator: failures with their remedies first. */
-function toDo(status, partitions, obstacles, remedies) {
+function toDo(partitions, obstacles, remedies) {
   const failures = failuresOf(partitions);
   const order = [...obstacles.filter((one) => one.isBad), null, ...obstacles.filter((one) => !one.isBad)];
-  const entries = order.flatMap((one) => (one ? [obstacle(one)] : [...failures.slice(0, LISTED).map((one) => failure(one, status, remedies)), more(failures)]));
+  const entries = order.flatMap((one) => (one ? [obstacle(one)] : [...failures.slice(0, LISTED).map((one) => failure(one, remedies)), more(failures)]));
   const isNothing = !failures.length && !obstacles.length;
   return isNothing ? element("p", { class: "quiet" }, "Nothing.") : element("ul", { class: "entries" }, entries);
 }
@@ -35,17 +35,11 @@ function obstacle({ words, remedy, isBad }) {
   return element("li", { class: isBad ? "bad" : "warn" }, element("p", { class: "reason" }, words), remedy && element("p", {}, element("b", {}, "Remedy: "), marked(remedy), "."));
 }
 
-function failure({ key, first, indexes }, status, remedies) {
+function failure({ key, first, indexes }, remedies) {
   const { cause, remedy } = remedyOf(first.reason ?? "", remedies);
   const numbers = indexes.length > 12 ? `${indexes.slice(0, 12).join(", ")}, ...` : indexes.join(", ");
-  const again = remedy.includes("mirror the topic again")
-    ? element(
-        "div",
-        {},
-        element("p", {}, `These commands delete ${first.topic} at the destination and copy it from the beginning:`),
-        element("pre", {}, mirrorAgain(first, status).join("\n")),
-      )
-    : null;
+  const planned = first.permanent ? ["not tried again until ", element("code", {}, recover(first))] : retryInWords(first);
+  const retry = remedy.includes("goes on by itself") ? "no command is needed" : planned;
   return element(
     "li",
     { class: "bad", "data-key": key },
@@ -57,10 +51,9 @@ function failure({ key, first, indexes }, status, remedies) {
     ),
     cause ? element("p", {}, "Cause: ", marked(cause), ".") : null,
     element("p", {}, element("b", {}, "Remedy: "), marked(remedy), "."),
-    again,
     element("p", { class: "reason quiet" }, "Reason: ", withCommand(first.reason ?? "no reason is known", first)),
     first.owner
-      ? element("p", { class: "quiet" }, "Retry: ", first.permanent && !again ? ["not tried again until ", element("code", {}, recover(first))] : retryInWords(first), ".")
+      ? element("p", { class: "quiet" }, "Retry: ", retry, ".")
       : null,
   );
 }

@@ -19,11 +19,12 @@ use crate::support::steps::{arrives, end, end_of, produce, start, wait_in};
 
 /// Reasons that tests of other subjects follow: the words, the file, and the beginning of the test's name.
 #[rustfmt::skip]
-const FOLLOWED_ELSEWHERE: [(&str, &str, &str); 9] = [
+const FOLLOWED_ELSEWHERE: [(&str, &str, &str); 10] = [
     ("changed by another writer", "states", "a_failure_and_its_reason_survive"),
     ("the destination topic was deleted", "states", "a_failure_and_its_reason_survive"),
     ("is not equal to the source at offset", "verifying", "a_copied_record_that_is_another"),
     ("being deleted and created anew", "recreate", "a_foreign_record_goes_with_its_topic"),
+    ("truemirror waits at an obstacle", "removal", "nothing_is_deleted_before"),
     ("are to be removed", "takeover/mod", "a_transaction_goes_as_a_whole"),
     ("removes records that only the destination topic has", "takeover/long/mod", "the_way_back_after"),
     ("the source refuses Fetch", "secure", "x07_"),
@@ -61,7 +62,7 @@ async fn a_topic_that_is_deleted_and_recovered_at_once_is_mirrored_again() {
     produce(destination, &topic, 0, &records(2, 5)).await;
     let mut daemon = start(source, destination, &[&topic]);
     let command = format!("truemirror recover --mirror test --topics {topic}");
-    let words = ["delete the destination topic", &command];
+    let words = ["do not delete the destination topic by hand", &command];
     wait_failed(&mut daemon, &topic, 0, &words).await;
     destination.delete_topic(&topic).await;
     let arguments: Vec<&str> = command.split(' ').skip(1).collect();
