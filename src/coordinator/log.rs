@@ -1,6 +1,6 @@
 //! The log of one state partition: read it, append to it. Must not decide what is written.
 
-use std::sync::Arc;
+use std::sync::{Arc, Once};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -31,6 +31,9 @@ const WRITE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The owner name in producer ids of state partitions.
 const OWNER: &str = "\u{0}state";
 
+/// All state partitions of a process have the same clock, so one warning is enough.
+static CLOCK_WARNING: Once = Once::new();
+
 /// Why the log cannot be read or written.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum LogError {
@@ -49,7 +52,7 @@ pub(super) enum LogError {
         source: AppendFailure,
     },
     #[error(
-        "the destination refuses appends to state partition {partition}: {code}; truemirror check shows the missing right"
+        "the destination refuses appends to state partition {partition}: {code}; {}", remedy(*.code)
     )]
     Refused {
         partition: TopicPartition,
@@ -69,6 +72,16 @@ pub(super) enum LogError {
     Doubt { partition: TopicPartition },
 }
 
+fn remedy(code: ErrorCode) -> &'static str {
+    match code {
+        ErrorCode::TOPIC_AUTHORIZATION_FAILED | ErrorCode::CLUSTER_AUTHORIZATION_FAILED => {
+            "truemirror check shows the missing right"
+        }
+        ErrorCode::INVALID_TIMESTAMP => "compare the clock of this host with the brokers' clocks",
+        _ => "look at the configs of the state topic and at the log of its leader",
+    }
+}
+
 /// One state partition.
 #[derive(Debug)]
 pub(super) struct StateLog {
@@ -76,7 +89,6 @@ pub(super) struct StateLog {
     partition: TopicPartition,
     topic_id: TopicId,
     appender: LogAppender,
-    wall_clock_ms: fn() -> i64,
     metrics: Metrics,
     /// Next offset to read.
     position: i64,
@@ -104,7 +116,6 @@ impl StateLog {
             cluster,
             partition,
             topic_id,
-            wall_clock_ms,
             metrics,
             position: 0,
         }
@@ -218,7 +229,6 @@ impl StateLog {
     ) -> Result<(), LogError> {
         let mut waiting = records.into_iter().peekable();
         while waiting.peek().is_some() {
-            let timestamp = (self.wall_clock_ms)();
             let (mut batch, mut encoded, mut size_bytes) = (Vec::new(), Vec::new(), 0_usize);
             while let Some(record) = waiting.next_if(|_| size_bytes < BATCH_BYTES) {
                 let (key, value) = state_record::encode(&record)?;
@@ -227,14 +237,24 @@ impl StateLog {
                     .saturating_add(value.as_ref().map_or(0, Bytes::len));
                 encoded.push(Record {
                     offset: 0,
-                    timestamp,
+                    timestamp: -1,
                     key: Some(key),
                     value,
                     headers: Vec::new(),
                 });
                 batch.push(record);
             }
-            match self.appender.append(encoded).await {
+            let appended = self.appender.append_now(encoded).await;
+            if self.appender.has_wrong_clock() {
+                CLOCK_WARNING.call_once(|| {
+                    warn!(
+                        topic = %self.partition.topic,
+                        "the destination refuses the time of this host (INVALID_TIMESTAMP), so truemirror writes its states with other \
+                         timestamps. Mirroring and commands work. Correct the clock: times in the log and in metrics are wrong"
+                    );
+                });
+            }
+            match appended {
                 Appended::Yes { base_offset } => {
                     for (offset, record) in (base_offset..).zip(batch) {
                         shard.apply(offset, record);

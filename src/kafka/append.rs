@@ -31,6 +31,10 @@ use crate::wire::schema::RecordSlices;
 /// The longest wait for a leader before the next look.
 const LEADER_PAUSE: Duration = Duration::from_millis(200);
 
+/// Since Kafka 4.0 brokers refuse timestamps that are more than an hour ahead of their clocks. After each refusal the next of these hours is
+/// taken off the host's time. After the last, records have no timestamp: brokers always accept that, but soon forget the producer.
+const HOURS_BACK: [i64; 6] = [0, 1, 2, 4, 8, 16];
+
 /// Says what an answer to Produce means for the batch. A few codes refuse the batch. All other codes are transient, unknown ones
 /// too, because to append again is safe and to skip a batch is not.
 pub fn classify(response: &PartitionProduceResponse) -> Answer {
@@ -110,6 +114,8 @@ pub struct LogAppender {
     machine: AppendMachine,
     request_timeout: Duration,
     wall_clock_ms: fn() -> i64,
+    /// How often the broker has refused the timestamps of [`LogAppender::append_now`].
+    refused_times: usize,
     /// The next step that the machine wants.
     next: Effect,
 }
@@ -134,6 +140,21 @@ impl LogAppender {
             topic_id,
             request_timeout,
             wall_clock_ms,
+            refused_times: 0,
+        }
+    }
+
+    /// True if the broker has refused the time of this host.
+    pub(crate) fn has_wrong_clock(&self) -> bool {
+        self.refused_times > 0
+    }
+
+    fn stamp(&self, records: &mut [Record]) {
+        let timestamp = HOURS_BACK.get(self.refused_times).map_or(-1, |hours| {
+            (self.wall_clock_ms)().saturating_sub(hours.saturating_mul(3_600_000))
+        });
+        for record in records {
+            record.timestamp = timestamp;
         }
     }
 
@@ -183,7 +204,17 @@ impl LogAppender {
     }
 
     /// Appends records at the cursor, and gives them their offsets. Call it only after [`LogAppender::settle`] returned `Ready`.
-    pub async fn append(&mut self, mut records: Vec<Record>) -> Appended {
+    pub async fn append(&mut self, records: Vec<Record>) -> Appended {
+        self.send(records, false).await
+    }
+
+    /// Like [`LogAppender::append`], and gives the records the present time. Works also if the clock of this host is wrong.
+    pub(crate) async fn append_now(&mut self, mut records: Vec<Record>) -> Appended {
+        self.stamp(&mut records);
+        self.send(records, true).await
+    }
+
+    async fn send(&mut self, mut records: Vec<Record>, is_stamped: bool) -> Appended {
         let Some(cursor) = self.machine.cursor() else {
             return Appended::Doubt;
         };
@@ -220,9 +251,18 @@ impl LogAppender {
         for (offset, record) in (0..).zip(&mut records) {
             record.offset = offset;
         }
-        let answer = match encode_batch(&records, 0, &options) {
-            Ok(batch) => self.produce(batch).await,
-            Err(error) => return Appended::Impossible(error),
+        let answer = loop {
+            let answer = match encode_batch(&records, 0, &options) {
+                Ok(batch) => self.produce(batch).await,
+                Err(error) => return Appended::Impossible(error),
+            };
+            let may_step_back = is_stamped && self.refused_times < HOURS_BACK.len();
+            if !may_step_back || answer != Answer::Refused(ErrorCode::INVALID_TIMESTAMP.0) {
+                break answer;
+            }
+            // The broker has not appended the batch, so its sequence is still the next one.
+            self.refused_times = self.refused_times.saturating_add(1);
+            self.stamp(&mut records);
         };
         self.next = self.machine.answered(cursor, answer);
         match &self.next {
