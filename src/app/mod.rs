@@ -24,6 +24,7 @@ use self::reload::Reload;
 use self::view::{MirrorView, View};
 use crate::config::{Config, Connection, Http, Listener, Security};
 use crate::coordinator::{CoordinatorParts, Coordinators, Handle, Sharing, StateTopic};
+use crate::domain::assign::offers::Offer;
 use crate::domain::types::BrokerId;
 use crate::host;
 use crate::http;
@@ -260,6 +261,7 @@ impl Daemon {
             cluster,
             topic: state_topic(config),
             model: states.model().clone(),
+            group: group.clone(),
             wanted,
         };
         let sharing = sharing.run(stop.clone());
@@ -513,6 +515,9 @@ fn start_member(
         ..GroupOptions::new(&config.group.id, identity)
     };
     let (member, group) = GroupMember::new(cluster.clone(), options, work);
+    let (state, mirrors) = (&config.state, config.mirrors.iter());
+    let mirrors = mirrors.map(|mirror| mirror.name.as_str());
+    group.set_offer(Offer::new(&state.topic, state.partitions, mirrors));
     let stop = stop.clone();
     parts.spawn(async move {
         let outcome = member.run(&stop).await;

@@ -50,6 +50,7 @@ pub(super) struct MirrorView {
 impl MirrorView {
     pub(super) fn work(&self) -> MirrorWork {
         MirrorWork {
+            name: Arc::clone(&self.configured.name),
             topics: self.topics.clone(),
             destination: self.destination.clone(),
         }

@@ -13,11 +13,12 @@ use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
 use super::{ReadModel, StateTopic};
+use crate::domain::assign::offers::{Offer, OfferedTopic};
 use crate::domain::assign::{STATE_TOPIC, Work};
-use crate::domain::desired::TopicSet;
+use crate::domain::desired::{TopicGate, TopicSet};
 use crate::domain::types::{BrokerId, TopicPartition};
 use crate::kafka::cluster::Cluster;
-use crate::kafka::group::Wanted;
+use crate::kafka::group::{GroupHandle, Wanted};
 
 /// Waits for further changes: new topics and leader elections come in bursts.
 const BURST: Duration = Duration::from_millis(100);
@@ -25,6 +26,8 @@ const BURST: Duration = Duration::from_millis(100);
 /// The topics of one mirror, and the destination as that mirror sees it.
 #[derive(Debug)]
 pub struct MirrorWork {
+    /// The mirror's name.
+    pub name: Arc<str>,
     /// Its topics.
     pub topics: watch::Receiver<Arc<TopicSet>>,
     /// The leaders of their partitions.
@@ -42,6 +45,8 @@ pub struct Sharing {
     pub topic: StateTopic,
     /// Knows whether the state topic exists.
     pub model: ReadModel,
+    /// Receives the mirrors of this process, for members with other mirrors.
+    pub group: GroupHandle,
     /// Receives the work.
     pub wanted: watch::Sender<Wanted>,
 }
@@ -85,7 +90,9 @@ impl Sharing {
         leaders.push(self.cluster.watch());
         let mut version = self.model.watch();
         loop {
-            if let Some(work) = self.gather(mirrors, last_leaders) {
+            let work = self.gather(mirrors, last_leaders);
+            self.group.set_offer(self.offer(mirrors, last_leaders));
+            if let Some(work) = work {
                 self.wanted.send_if_modified(|wanted| {
                     let changed = wanted.as_deref() != Some(&work[..]);
                     if changed {
@@ -94,7 +101,10 @@ impl Sharing {
                     changed
                 });
             }
-            let prepared = self.model.partitions() > 0;
+            // The records of other mirrors say which mirror has a topic.
+            let is_ours = |name: &Arc<str>| mirrors.iter().any(|mirror| mirror.name == *name);
+            let follows_states =
+                self.model.partitions() == 0 || !self.model.mirrors().keys().all(is_ours);
             let news = topics
                 .iter_mut()
                 .map(|topics| async { topics.changed().await.is_ok() }.boxed())
@@ -111,9 +121,38 @@ impl Sharing {
                         pending::<()>().await;
                     }
                 }
-                Ok(()) = version.changed(), if !prepared => {}
+                Ok(()) = version.changed(), if follows_states => {}
             }
             sleep(BURST).await;
+        }
+    }
+
+    fn offer(&self, mirrors: &[MirrorWork], leaders: &BTreeMap<TopicPartition, BrokerId>) -> Offer {
+        let topics = |mirror: &MirrorWork| {
+            let set = Arc::clone(&mirror.topics.borrow());
+            let recorded = self.model.topics(&mirror.name);
+            let topics = set.topics.iter().map(|(name, entry)| {
+                let leader = |partition| {
+                    let topic = Arc::clone(name);
+                    leaders.get(&TopicPartition { topic, partition }).copied()
+                };
+                OfferedTopic {
+                    name: Arc::clone(name),
+                    leaders: (0..entry.partitions).map(leader).collect(),
+                    is_active: match recorded.get(name) {
+                        Some(topic) => topic.is_unfinished(),
+                        None => !matches!(entry.gate, TopicGate::Failed { .. }),
+                    },
+                }
+            });
+            set.known.then(|| topics.collect())
+        };
+        Offer {
+            state_topic: Arc::clone(&self.topic.name),
+            state_partitions: self.topic.partitions,
+            mirrors: (mirrors.iter())
+                .map(|mirror| (Arc::clone(&mirror.name), topics(mirror)))
+                .collect(),
         }
     }
 

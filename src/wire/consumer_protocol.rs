@@ -76,6 +76,36 @@ wire_struct! {
         /// The fingerprint of its configuration, as the bits of an unsigned number.
         config_fingerprint: i64 [0..],
     }
+    tagged {
+        /// Its `state.topic`; null if its version does not send its mirrors.
+        0 => state_topic: Option<Arc<str>> [0..],
+        /// Its `state.partitions`.
+        1 => state_partitions: i16 [0..],
+        /// The mirrors in its configuration.
+        2 => mirrors: Vec<MemberMirror> [0..],
+    }
+}
+
+wire_struct! {
+    /// A mirror of a member.
+    pub struct MemberMirror {
+        /// The mirror name.
+        name: Arc<str> [0..],
+        /// Its topics, for a leader that lacks the mirror; null if they are unknown or not needed.
+        topics: Option<Vec<MemberTopic>> [0..],
+    }
+}
+
+wire_struct! {
+    /// A topic of a member's mirror.
+    pub struct MemberTopic {
+        /// The topic name.
+        name: Arc<str> [0..],
+        /// The destination's leader of each partition, or -1.
+        leaders: Vec<BrokerId> [0..],
+        /// False if the mirror has stopped or refused the topic.
+        active: bool [0..],
+    }
 }
 
 wire_struct! {

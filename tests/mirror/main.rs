@@ -23,6 +23,7 @@ mod backlog;
 mod configs;
 mod copy;
 mod data;
+mod deployments;
 mod divergence;
 mod drill;
 mod failover;

@@ -9,6 +9,7 @@ use tokio::sync::{Notify, watch};
 
 use super::Lease;
 use crate::domain::assign::STATE_TOPIC;
+use crate::domain::assign::offers::Offer;
 use crate::domain::types::{BrokerId, TopicPartition};
 use crate::kafka::connect::Address;
 use crate::wire::consumer_protocol::MemberData;
@@ -37,6 +38,7 @@ impl Identity {
             port: i32::from(self.advertised.port),
             version: Arc::clone(&self.version),
             config_fingerprint: self.config_fingerprint.cast_signed(),
+            ..MemberData::default()
         }
     }
 
@@ -89,6 +91,10 @@ pub(super) struct Shared {
     config_fingerprint: AtomicU64,
     /// Wakes the member when this fingerprint has changed, so that it tells the others.
     pub(super) reconfigured: Notify,
+    /// The mirrors of this process.
+    offer: Mutex<Option<Arc<Offer>>>,
+    /// Wakes the member when the offer has changed.
+    pub(super) offered: Notify,
     leave: AtomicBool,
     /// The number of partitions without an owner, as far as this member knows.
     unowned: AtomicUsize,
@@ -97,6 +103,11 @@ pub(super) struct Shared {
 impl Shared {
     fn revoking(&self) -> MutexGuard<'_, BTreeMap<TopicPartition, u64>> {
         self.revoking.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(super) fn offer(&self) -> Option<Arc<Offer>> {
+        let offer = self.offer.lock();
+        offer.unwrap_or_else(PoisonError::into_inner).clone()
     }
 
     pub(super) fn leaves(&self) -> bool {
@@ -145,6 +156,17 @@ impl GroupHandle {
     pub fn set_config_fingerprint(&self, fingerprint: u64) {
         self.shared.set_config_fingerprint(fingerprint);
         self.shared.reconfigured.notify_one();
+    }
+
+    /// Sets the mirrors of this process. The member joins again if the leader of the group must know of the change.
+    pub(crate) fn set_offer(&self, offer: Offer) {
+        let offer = Some(Arc::new(offer));
+        let known = self.shared.offer.lock();
+        let mut known = known.unwrap_or_else(PoisonError::into_inner);
+        if *known != offer {
+            *known = offer;
+            self.shared.offered.notify_one();
+        }
     }
 
     /// The number of partitions that have no owner in the last assignment, if this member leads the group: partitions that move

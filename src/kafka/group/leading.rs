@@ -6,7 +6,9 @@ use std::sync::Arc;
 
 use tracing::warn;
 
+use super::offering::offer_of;
 use super::{Identity, StateTopicName, Wanted};
+use crate::domain::assign::offers::{Offer, Offers, assign_offered};
 use crate::domain::assign::{self, Assignment, Member, Shares, Work};
 use crate::domain::types::{BrokerId, TopicPartition};
 use crate::wire::api::groups::{JoinGroupResponseMember, SyncGroupRequestAssignment};
@@ -29,6 +31,8 @@ pub(super) struct Leading {
 struct Plan {
     generation: i32,
     members: Vec<Member>,
+    offers: Offers,
+    state_topic: StateTopicName,
     given: Shares,
     target: Shares,
 }
@@ -52,7 +56,7 @@ impl Leading {
 
     /// True if `work` needs another assignment than the one that the group has or moves to. If not, remembers the fingerprint of
     /// `work`.
-    pub(super) fn wants_another(&mut self, work: &[Work]) -> bool {
+    pub(super) fn wants_another(&mut self, work: &[Work], own: Option<&Offer>) -> bool {
         let fingerprint = fingerprint(work);
         if fingerprint == self.work_fingerprint {
             return false;
@@ -66,7 +70,8 @@ impl Leading {
                 ..member.clone()
             })
             .collect();
-        if assign::assign(&arrived, work).target != plan.target {
+        let own = own.map(|own| inside(own.clone(), &plan.state_topic));
+        if share(&arrived, &plan.offers, own.as_ref(), work).target != plan.target {
             return true;
         }
         self.work_fingerprint = fingerprint;
@@ -77,6 +82,27 @@ impl Leading {
 /// The fingerprint of the work. It is never 0, because 0 means "unknown".
 fn fingerprint(work: &[Work]) -> u64 {
     assign::fingerprint(work).max(1)
+}
+
+/// An offer with the name that its state topic has inside of this process.
+fn inside(offer: Offer, names: &StateTopicName) -> Offer {
+    Offer {
+        state_topic: names.swapped(&offer.state_topic),
+        ..offer
+    }
+}
+
+fn share(members: &[Member], offers: &Offers, own: Option<&Offer>, work: &[Work]) -> Assignment {
+    match own {
+        Some(own) => assign_offered(members, offers, own, work),
+        None => assign::assign(members, work),
+    }
+}
+
+/// The offers of members, by id.
+fn offers<'d>(members: impl Iterator<Item = &'d MemberData>) -> Offers {
+    let offers = members.filter_map(|data| Some((Arc::clone(&data.sidecar_id), offer_of(data)?)));
+    offers.collect()
 }
 
 /// The generation before the first one, which is 1.
@@ -136,15 +162,21 @@ fn read(joined: &JoinGroupResponseMember, generation: i32, state_topic: &StateTo
 pub(super) fn lead(
     generation: i32,
     joined: &[JoinGroupResponseMember],
-    wanted: &Wanted,
+    (wanted, own): (&Wanted, Option<&Offer>),
     before: Option<&Leading>,
     state_topic: &StateTopicName,
 ) -> Result<(Leading, Vec<SyncGroupRequestAssignment>), EncodeError> {
     let read = |one| read(one, generation, state_topic);
     let mut all: Vec<Joined> = joined.iter().map(read).collect();
+    let offers = offers(all.iter().map(|one| &one.data)).into_iter();
+    let offers: Offers = offers
+        .map(|(id, offer)| (id, inside(offer, state_topic)))
+        .collect();
+    let own = own.map(|own| inside(own.clone(), state_topic));
     let assignment = decide(
         &mut all,
         wanted,
+        |members, work| share(members, &offers, own.as_ref(), work),
         before.and_then(|leading| leading.plan.as_ref()),
     );
     let work_fingerprint = wanted.as_ref().map_or(0, |work| fingerprint(work));
@@ -152,6 +184,10 @@ pub(super) fn lead(
     let planned: BTreeSet<&TopicPartition> = assignment.target.values().flatten().collect();
     let mut data: Vec<MemberData> = all.iter().map(|one| one.data.clone()).collect();
     data.sort_by(|a, b| a.sidecar_id.cmp(&b.sidecar_id));
+    // Only the leader needs the topics.
+    for mirror in data.iter_mut().flat_map(|one| &mut one.mirrors) {
+        mirror.topics = None;
+    }
     let mut assignments = Vec::with_capacity(all.len());
     for one in &all {
         let share = assignment.now.get(&one.member.id);
@@ -174,6 +210,8 @@ pub(super) fn lead(
     let plan = Plan {
         generation,
         members: all.into_iter().map(|one| one.member).collect(),
+        offers,
+        state_topic: state_topic.clone(),
         given: assignment.now,
         target: assignment.target,
     };
@@ -186,7 +224,12 @@ pub(super) fn lead(
 
 /// Computes the assignment. If the claims of a member are older than the last assignment, the partitions that this assignment gave
 /// to the member count as claimed too.
-fn decide(all: &mut [Joined], wanted: &Wanted, before: Option<&Plan>) -> Assignment {
+fn decide(
+    all: &mut [Joined],
+    wanted: &Wanted,
+    share: impl Fn(&[Member], &[Work]) -> Assignment,
+    before: Option<&Plan>,
+) -> Assignment {
     let mut restarted: BTreeMap<Arc<str>, BTreeSet<TopicPartition>> = BTreeMap::new();
     for one in all.iter_mut() {
         let Some(plan) = before else { break };
@@ -206,7 +249,7 @@ fn decide(all: &mut [Joined], wanted: &Wanted, before: Option<&Plan>) -> Assignm
     let members =
         |all: &[Joined]| -> Vec<Member> { all.iter().map(|one| one.member.clone()).collect() };
     let found = match wanted {
-        Some(work) => assign::assign(&members(all), work),
+        Some(work) => share(&members(all), work),
         None => assign::keep(&members(all)),
     };
     let Some(work) = wanted.as_ref().filter(|_| !restarted.is_empty()) else {
@@ -220,7 +263,7 @@ fn decide(all: &mut [Joined], wanted: &Wanted, before: Option<&Plan>) -> Assignm
             one.member.owned = back.cloned().collect();
         }
     }
-    assign::assign(&members(all), work)
+    share(&members(all), work)
 }
 
 /// The content of a member's assignment.
@@ -231,6 +274,7 @@ pub(super) struct Given {
     pub(super) awaited: bool,
     pub(super) moving: bool,
     pub(super) members: Vec<Identity>,
+    pub(super) offers: Offers,
 }
 
 impl Given {
@@ -250,6 +294,7 @@ impl Given {
             work_fingerprint: group.work_fingerprint.cast_unsigned(),
             awaited: group.awaited,
             moving: group.moving,
+            offers: offers(group.members.iter()),
             members: group.members.into_iter().map(Identity::from_data).collect(),
         })
     }
@@ -268,7 +313,7 @@ mod tests {
         wanted: &Wanted,
         before: Option<&Leading>,
     ) -> Result<(Leading, Vec<SyncGroupRequestAssignment>), EncodeError> {
-        super::lead(generation, joined, wanted, before, &named())
+        super::lead(generation, joined, (wanted, None), before, &named())
     }
 
     fn named() -> StateTopicName {
@@ -422,24 +467,24 @@ mod tests {
     #[test]
     fn the_leader_acts_on_new_work_only_if_it_changes_the_target() {
         let (mut leading, _) = lead(1, &[joins("a", -1, &[])], &work(4), None).unwrap();
-        assert!(!leading.wants_another(&work(4).unwrap()));
+        assert!(!leading.wants_another(&work(4).unwrap(), None));
         let mut elsewhere = work(4).unwrap().to_vec();
         elsewhere[0].leader = Some(BrokerId(3));
         assert!(
-            !leading.wants_another(&elsewhere),
+            !leading.wants_another(&elsewhere, None),
             "nobody stands beside broker 3"
         );
-        assert!(leading.wants_another(&work(5).unwrap()));
-        assert!(leading.wants_another(&work(3).unwrap()));
+        assert!(leading.wants_another(&work(5).unwrap(), None));
+        assert!(leading.wants_another(&work(3).unwrap(), None));
         // While the work is unknown, all members keep their partitions. Work that becomes known counts as changed.
         let (mut leading, out) = lead(2, &[joins("a", 1, &[0, 1])], &None, None).unwrap();
         assert_eq!(given(&out), [(vec![0, 1], false)]);
-        assert!(leading.wants_another(&work(4).unwrap()));
-        assert!(!leading.wants_another(&work(2).unwrap()));
+        assert!(leading.wants_another(&work(4).unwrap(), None));
+        assert!(!leading.wants_another(&work(2).unwrap(), None));
         // A leader that did not compute the assignment knows only whether the work has changed.
         let mut inherited = Leading::inherited(fingerprint(&work(4).unwrap()));
-        assert!(!inherited.wants_another(&work(4).unwrap()));
-        assert!(inherited.wants_another(&elsewhere));
+        assert!(!inherited.wants_another(&work(4).unwrap(), None));
+        assert!(inherited.wants_another(&elsewhere, None));
     }
 
     #[test]

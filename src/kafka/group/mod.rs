@@ -28,6 +28,7 @@ mod contact;
 mod holdings;
 mod leading;
 mod lease;
+mod offering;
 mod options;
 mod twin;
 
@@ -48,6 +49,7 @@ use self::calls::{CallError, Calls, Claim, MemberError};
 use self::contact::MOVING_INTERVAL;
 use self::holdings::{Holdings, Shared};
 use self::leading::{Given, Leading};
+use self::offering::Offering;
 use super::cluster::{Cluster, Lane};
 use super::connection::Connection;
 use crate::domain::error_chain::chain;
@@ -90,6 +92,7 @@ pub struct GroupMember {
     /// Until this time the next generation may begin at any moment.
     moving_until: Option<Instant>,
     leading: Option<Leading>,
+    offering: Offering,
     news_due: Option<Instant>,
     news_looked: Instant,
     failures: u32,
@@ -135,6 +138,7 @@ impl GroupMember {
             beat_due: now,
             moving_until: None,
             leading: None,
+            offering: Offering::default(),
             news_due: None,
             news_looked: now,
             failures: 0,
@@ -210,7 +214,7 @@ impl GroupMember {
             let claim = Claim {
                 owned: &self.holdings.claims(),
                 generation: self.generation,
-                user_data: encode(&self.options.identity.to_data()).map_err(CallError::from)?,
+                user_data: encode(&self.member_data()).map_err(CallError::from)?,
                 reason,
             };
             let sent = boot_time();
@@ -251,8 +255,10 @@ impl GroupMember {
             let wanted = self.wanted.borrow_and_update().clone();
             let before = self.leading.as_ref();
             let state_topic = &self.options.state_topic;
+            let offer = self.shared.offer();
+            let work = (&wanted, offer.as_deref());
             let (decided, found) =
-                leading::lead(generation, &joined.members, &wanted, before, state_topic)
+                leading::lead(generation, &joined.members, work, before, state_topic)
                     .map_err(CallError::from)?;
             assignments = found;
             leading = Some(decided);
@@ -272,7 +278,7 @@ impl GroupMember {
         let inherited = || Leading::inherited(given.work_fingerprint);
         self.leading = leads.then(|| leading.unwrap_or_else(inherited));
         self.count_unowned();
-        self.news_due = leads.then(|| self.news_looked + NEWS_SPACING);
+        self.news_due = Some(self.news_looked + NEWS_SPACING);
         // The new membership is published before the lease opens, so that no decision uses the old one.
         self.take(generation, given);
         self.lease.open(sent);
@@ -296,6 +302,8 @@ impl GroupMember {
         let known_as = given.members.iter().find(|m| m.sidecar_id == us.sidecar_id);
         // The group may know our place with old data, such as the address before a restart. Then we join again to tell the others.
         let outdated = self.generation < 0 && known_as.is_some_and(|known| known != us);
+        let needs_leaders = given.members.iter().any(|one| one.broker_id.is_some());
+        self.take_offers(given.offers, needs_leaders);
         self.holdings.assigned(given.partitions, self.continuous);
         self.awaited = given.awaited || outdated;
         // Members that release partitions join again within this time.
@@ -338,7 +346,6 @@ impl GroupMember {
                     return Ok("others wait for our word");
                 }
             }
-            let news_due = self.news_due.filter(|_| self.leading.is_some());
             tokio::select! {
                 () = sleep_until(self.beat_due) => self.heartbeat().await?,
                 () = self.shared.given_up.notified() => {}
@@ -347,11 +354,12 @@ impl GroupMember {
                     return Ok("the configuration has changed");
                 }
                 () = until(self.give_up_by) => self.force(),
-                () = until(news_due) => {
+                () = until(self.news_due) => {
                     if self.has_news() {
                         return Ok("the work or its leaders have changed");
                     }
                 }
+                () = self.shared.offered.notified() => self.news_due = Some(self.news_looked + NEWS_SPACING),
                 changed = self.wanted.changed(), if self.wanted_open => {
                     self.wanted_open = changed.is_ok();
                     self.news_due = Some(self.news_looked + NEWS_SPACING);
@@ -419,11 +427,14 @@ impl GroupMember {
         self.news_due = None;
         self.news_looked = Instant::now();
         self.count_unowned();
+        if self.has_new_offer() {
+            return true;
+        }
         let wanted = self.wanted.borrow_and_update().clone();
         let (Some(leading), Some(work)) = (&mut self.leading, wanted) else {
             return false;
         };
-        leading.wants_another(&work)
+        leading.wants_another(&work, self.shared.offer().as_deref())
     }
 
     fn force(&mut self) {

@@ -58,26 +58,32 @@ impl GroupOptions {
 pub struct StateTopicName(pub Arc<str>);
 
 impl StateTopicName {
+    /// Converts a name in either direction. Both names change places, because another member's state topic may have the default name.
+    pub(super) fn swapped(&self, topic: &Arc<str>) -> Arc<str> {
+        match &**topic {
+            STATE_TOPIC => Arc::clone(&self.0),
+            _ if *topic == self.0 => STATE_TOPIC.into(),
+            _ => Arc::clone(topic),
+        }
+    }
+
     /// Converts partitions to the names that the group uses.
     pub(super) fn outside<'a>(
         &self,
         partitions: impl IntoIterator<Item = &'a TopicPartition>,
     ) -> Vec<TopicPartitions> {
         let mut topics = by_topic(partitions);
-        for one in topics.iter_mut().filter(|one| &*one.topic == STATE_TOPIC) {
-            one.topic = Arc::clone(&self.0);
+        for one in &mut topics {
+            one.topic = self.swapped(&one.topic);
         }
         topics
     }
 
     /// Converts partitions of the group to the names that this process uses.
     pub(super) fn inside(&self, topics: &[TopicPartitions]) -> BTreeSet<TopicPartition> {
-        let known = |tp: TopicPartition| {
-            if tp.topic == self.0 {
-                TopicPartition::new(STATE_TOPIC, tp.partition)
-            } else {
-                tp
-            }
+        let known = |tp: TopicPartition| TopicPartition {
+            topic: self.swapped(&tp.topic),
+            partition: tp.partition,
         };
         one_by_one(topics).map(known).collect()
     }

@@ -9,6 +9,8 @@
 //! move, releases the partition and joins again without it. Then the same rules assign it to the new owner. The second computation has the
 //! same result as the first, because the choice of partitions that a member keeps depends only on the partition itself.
 
+pub(crate) mod offers;
+
 use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 use std::sync::Arc;
 
@@ -107,12 +109,31 @@ impl<'a> Slot<'a> {
 
 /// Assigns `work` to `members`. Their order does not matter. Ignores duplicate ids and partitions.
 pub fn assign(members: &[Member], work: &[Work]) -> Assignment {
+    assign_within(members, work, &BTreeMap::new())
+}
+
+/// Like [`assign`], but a partition in `allowed` goes only to the members with these ids. Partitions with the same members are balanced
+/// together.
+fn assign_within(
+    members: &[Member],
+    work: &[Work],
+    allowed: &BTreeMap<TopicPartition, BTreeSet<Arc<str>>>,
+) -> Assignment {
     let members = in_order(members);
     let mut work: Vec<&Work> = work.iter().collect();
     work.sort_unstable();
     work.dedup_by(|a, b| a.partition == b.partition);
     let mut slots = with_claims(&members, work);
-    place(&members, &mut slots);
+    let mut pools: BTreeMap<_, Vec<&mut Slot<'_>>> = BTreeMap::new();
+    for slot in &mut slots {
+        let pool = pools.entry(allowed.get(&slot.work.partition));
+        pool.or_default().push(slot);
+    }
+    for (ids, slots) in pools {
+        let all = members.iter().copied().enumerate();
+        let pool = all.filter(|(_, member)| ids.is_none_or(|ids| ids.contains(&member.id)));
+        place(&pool.collect::<Vec<_>>(), slots);
+    }
 
     let nothing = || members.iter().map(|m| (Arc::clone(&m.id), Vec::new()));
     let mut target: Vec<(Arc<str>, Vec<_>)> = nothing().collect();
@@ -225,12 +246,12 @@ fn with_claims<'a>(members: &[&Member], work: Vec<&'a Work>) -> Vec<Slot<'a>> {
         .collect()
 }
 
-/// Gives every slot its target.
-fn place(members: &[&Member], slots: &mut [Slot<'_>]) {
+/// Gives every slot a target among `members`, which come with their indexes.
+fn place(members: &[(usize, &Member)], slots: Vec<&mut Slot<'_>>) {
     let mut beside: BTreeMap<BrokerId, Vec<usize>> = BTreeMap::new();
-    for (place, member) in members.iter().enumerate() {
+    for (place, member) in members {
         if let Some(broker) = member.broker_id {
-            beside.entry(broker).or_default().push(place);
+            beside.entry(broker).or_default().push(*place);
         }
     }
     let mut groups: BTreeMap<(Kind, Option<BrokerId>), Vec<&mut Slot<'_>>> = BTreeMap::new();
@@ -248,7 +269,7 @@ fn place(members: &[&Member], slots: &mut [Slot<'_>]) {
     }
     for kind in [Kind::Mirror, Kind::State] {
         // The number of partitions of this kind that each member has because of their leader.
-        let mut fixed: BTreeMap<usize, usize> = (0..members.len()).map(|m| (m, 0)).collect();
+        let mut fixed: BTreeMap<usize, usize> = members.iter().map(|(m, _)| (*m, 0)).collect();
         for (broker, neighbours) in &beside {
             let Some(group) = groups.remove(&(kind, Some(*broker))) else {
                 continue;

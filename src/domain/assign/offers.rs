@@ -1,0 +1,319 @@
+//! The mirrors that each member of the group has, and the assignment that follows from them. Deployments with different mirrors can share
+//! a group. Must not balance partitions: `domain::assign` does.
+//!
+//! The partitions of a mirror, and the state partition with the record of the mirror, go only to members that have the mirror. The
+//! leader of the group may lack a mirror. So the first member of such a mirror sends its topics when it joins.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use super::{Assignment, Member, Work, assign, assign_within};
+use crate::domain::route;
+use crate::domain::types::{BrokerId, TopicPartition};
+
+/// The work that a member can do.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Offer {
+    pub(crate) state_topic: Arc<str>,
+    pub(crate) state_partitions: i32,
+    /// The topics of each mirror; `None` if they are unknown or not sent.
+    pub(crate) mirrors: BTreeMap<Arc<str>, Option<Vec<OfferedTopic>>>,
+}
+
+/// A topic of a mirror.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct OfferedTopic {
+    pub(crate) name: Arc<str>,
+    /// The destination's leader of each partition.
+    pub(crate) leaders: Vec<Option<BrokerId>>,
+    /// False if the mirror has stopped or refused the topic. Another mirror may have it.
+    pub(crate) is_active: bool,
+}
+
+/// Offers by member id. Members of earlier versions have none.
+pub(crate) type Offers = BTreeMap<Arc<str>, Offer>;
+
+type Ids = BTreeSet<Arc<str>>;
+
+impl Offer {
+    /// The offer of a process that does not know its topics yet.
+    pub(crate) fn new<'m>(
+        state_topic: &str,
+        state_partitions: i32,
+        mirrors: impl Iterator<Item = &'m str>,
+    ) -> Self {
+        Self {
+            state_topic: state_topic.into(),
+            state_partitions,
+            mirrors: mirrors.map(|name| (name.into(), None)).collect(),
+        }
+    }
+
+    fn has(&self, state_topic: &str, mirror: &str) -> bool {
+        *self.state_topic == *state_topic && self.mirrors.contains_key(mirror)
+    }
+
+    fn home(&self, mirror: &str) -> i32 {
+        route::of_mirror(mirror, self.state_partitions)
+    }
+
+    /// The part of this offer that member `id` sends. A group whose members have the same mirrors needs no topics. Leaders matter only if a
+    /// member runs beside a broker.
+    pub(crate) fn sent(&self, id: &str, group: &Offers, needs_leaders: bool) -> Self {
+        let others = || group.iter().filter(|(other, _)| ***other != *id);
+        let mirrors = self.mirrors.iter().map(|(name, topics)| {
+            let has = |offer: &Self| offer.has(&self.state_topic, name);
+            let sends = others().any(|(_, offer)| !has(offer))
+                && !others().any(|(other, offer)| **other < *id && has(offer));
+            let mut topics = topics.as_ref().filter(|_| sends).cloned();
+            for topic in topics.iter_mut().flatten().filter(|_| !needs_leaders) {
+                topic.leaders.fill(None);
+            }
+            (Arc::clone(name), topics)
+        });
+        Self {
+            state_topic: Arc::clone(&self.state_topic),
+            state_partitions: self.state_partitions,
+            mirrors: mirrors.collect(),
+        }
+    }
+
+    /// A mirror of this offer and another mirror that need the same state partition, although no member has both. Only one of them gets a
+    /// coordinator.
+    pub(crate) fn clash(&self, group: &Offers) -> Option<(Arc<str>, Arc<str>)> {
+        let topic = &self.state_topic;
+        let sharing = || group.values().filter(|offer| offer.state_topic == *topic);
+        self.mirrors.keys().find_map(|ours| {
+            let mut theirs = sharing().flat_map(|offer| offer.mirrors.keys());
+            let theirs = theirs.find(|theirs| {
+                !self.has(topic, theirs)
+                    && self.home(theirs) == self.home(ours)
+                    && !sharing().any(|offer| offer.has(topic, ours) && offer.has(topic, theirs))
+            })?;
+            Some((Arc::clone(ours), Arc::clone(theirs)))
+        })
+    }
+}
+
+/// A mirror of the group.
+struct Shared<'o> {
+    /// The offer of any member that has the mirror.
+    offer: &'o Offer,
+    members: Ids,
+    topics: Option<&'o [OfferedTopic]>,
+}
+
+/// Assigns the work of all mirrors. `own` and `own_work` are those of the group's leader.
+pub(crate) fn assign_offered(
+    members: &[Member],
+    offers: &Offers,
+    own: &Offer,
+    own_work: &[Work],
+) -> Assignment {
+    let is_alike = |offer: &Offer| {
+        offer.state_topic == own.state_topic && offer.mirrors.keys().eq(own.mirrors.keys())
+    };
+    if offers.values().all(is_alike) {
+        return assign(members, own_work);
+    }
+    let mirrors = mirrors_of(offers, own);
+    let mut work: BTreeMap<TopicPartition, Option<BrokerId>> = BTreeMap::new();
+    let mut allowed = state_partitions(members, offers, own, &mirrors);
+    let state_topics: Ids = allowed.keys().map(|tp| Arc::clone(&tp.topic)).collect();
+    work.extend(allowed.keys().map(|partition| (partition.clone(), None)));
+    // If two mirrors have a topic, the active mirror comes last and wins.
+    for is_active in [false, true] {
+        for mirror in mirrors.values() {
+            let topics = mirror.topics.into_iter().flatten();
+            for topic in topics.filter(|topic| topic.is_active == is_active) {
+                for (index, leader) in (0..).zip(&topic.leaders) {
+                    let partition = TopicPartition {
+                        topic: Arc::clone(&topic.name),
+                        partition: index,
+                    };
+                    allowed.insert(partition.clone(), mirror.members.clone());
+                    work.insert(partition, *leader);
+                }
+            }
+        }
+    }
+    // Members keep partitions whose mirror cannot be told.
+    for member in members {
+        let is_untold =
+            |mirror: &Shared<'_>| mirror.topics.is_none() && mirror.members.contains(&member.id);
+        if offers.contains_key(&member.id) && !mirrors.values().any(is_untold) {
+            continue;
+        }
+        let owned = member.owned.iter();
+        for partition in owned.filter(|tp| !state_topics.contains(&tp.topic)) {
+            work.entry(partition.clone()).or_default();
+            let only = || [Arc::clone(&member.id)].into();
+            allowed.entry(partition.clone()).or_insert_with(only);
+        }
+    }
+    let known = own_work.iter();
+    let known = known.filter(|one| allowed.contains_key(&one.partition));
+    work.extend(known.map(|one| (one.partition.clone(), one.leader)));
+    let work = work.into_iter();
+    let work = work.map(|(partition, leader)| Work { partition, leader });
+    assign_within(members, &work.collect::<Vec<_>>(), &allowed)
+}
+
+/// All mirrors, by state topic and name.
+type Mirrors<'o> = BTreeMap<(&'o str, &'o str), Shared<'o>>;
+
+fn mirrors_of<'o>(offers: &'o Offers, own: &'o Offer) -> Mirrors<'o> {
+    let mut mirrors = Mirrors::new();
+    for (id, offer) in offers {
+        for (name, topics) in &offer.mirrors {
+            let known = own.mirrors.get(name);
+            let known = known.filter(|_| own.state_topic == offer.state_topic);
+            let mirror = mirrors
+                .entry((&offer.state_topic, name))
+                .or_insert_with(|| Shared {
+                    offer,
+                    members: Ids::new(),
+                    topics: known.and_then(Option::as_deref),
+                });
+            mirror.members.insert(Arc::clone(id));
+            mirror.topics = mirror.topics.or(topics.as_deref());
+        }
+    }
+    mirrors
+}
+
+/// The members that may get each partition of each state topic.
+fn state_partitions(
+    members: &[Member],
+    offers: &Offers,
+    own: &Offer,
+    mirrors: &Mirrors<'_>,
+) -> BTreeMap<TopicPartition, Ids> {
+    let mut allowed: BTreeMap<TopicPartition, Ids> = BTreeMap::new();
+    for member in members {
+        let offer = offers.get(&member.id).unwrap_or(own);
+        for index in 0..offer.state_partitions {
+            let ids = allowed.entry(TopicPartition::new(&offer.state_topic, index));
+            ids.or_default().insert(Arc::clone(&member.id));
+        }
+    }
+    for ((state_topic, name), mirror) in mirrors {
+        let home = TopicPartition::new(state_topic, mirror.offer.home(name));
+        let mut owners = members.iter().filter(|one| one.owned.contains(&home));
+        let is_coordinated = owners.any(|owner| mirror.members.contains(&owner.id));
+        let ids = allowed.entry(home).or_default();
+        let both: Ids = ids.intersection(&mirror.members).cloned().collect();
+        if !both.is_empty() {
+            *ids = both;
+        } else if is_coordinated {
+            // No member has all mirrors of this partition. The mirror that works goes on.
+            ids.clone_from(&mirror.members);
+        }
+    }
+    allowed
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::domain::assign::STATE_TOPIC;
+
+    /// The offer of a process with one mirror, which has a topic of its own name with two partitions.
+    fn offer(mirror: &str, state_topic: &str, state_partitions: i32) -> Offer {
+        let topic = OfferedTopic {
+            name: mirror.into(),
+            leaders: vec![Some(BrokerId(1)); 2],
+            is_active: true,
+        };
+        Offer {
+            state_topic: state_topic.into(),
+            state_partitions,
+            mirrors: [(mirror.into(), Some(vec![topic]))].into(),
+        }
+    }
+
+    fn member(id: &str, owned: &[(&str, i32)]) -> Member {
+        let owned = owned.iter().map(|(t, p)| TopicPartition::new(t, *p));
+        Member {
+            id: id.into(),
+            broker_id: None,
+            generation: 1,
+            owned: owned.collect(),
+        }
+    }
+
+    /// What each member gets if member "a" leads.
+    fn targets(members: &[Member], offers: &[(&str, Offer)]) -> Vec<String> {
+        let offers = offers.iter().map(|(id, one)| (Arc::from(*id), one.clone()));
+        let offers: Offers = offers.collect();
+        let found = assign_offered(members, &offers, &offers["a"], &[]).target;
+        let words = |share: Vec<TopicPartition>| {
+            let names: Vec<String> = share.iter().map(ToString::to_string).collect();
+            names.join(" ").replace(STATE_TOPIC, "state")
+        };
+        found.into_values().map(words).collect()
+    }
+
+    #[test]
+    fn a_mirror_and_its_state_partition_go_only_to_members_that_have_it() {
+        // "red" is at home in partition 1 of 2, and "blue" in partition 0.
+        let [red, blue] = ["red", "blue"].map(|name| offer(name, STATE_TOPIC, 2));
+        let members = [member("a", &[(STATE_TOPIC, 0)]), member("b", &[])];
+        assert_eq!(
+            targets(&members, &[("a", red), ("b", blue)]),
+            ["state-1 red-0 red-1", "state-0 blue-0 blue-1"]
+        );
+    }
+
+    #[test]
+    fn deployments_with_their_own_state_topics_share_nothing() {
+        let offers = [
+            ("a", offer("red", STATE_TOPIC, 1)),
+            ("b", offer("blue", "other", 2)),
+        ];
+        assert_eq!(
+            targets(&[member("a", &[]), member("b", &[])], &offers),
+            ["state-0 red-0 red-1", "blue-0 blue-1 other-0 other-1"]
+        );
+    }
+
+    #[test]
+    fn members_keep_the_partitions_of_mirrors_that_the_leader_does_not_know() {
+        let untold = Offer::new(STATE_TOPIC, 2, ["blue"].into_iter());
+        let members = [
+            member("a", &[]),
+            member("b", &[("blue", 1)]),
+            member("earlier-version", &[("green", 0)]),
+        ];
+        assert_eq!(
+            targets(
+                &members,
+                &[("a", offer("red", STATE_TOPIC, 2)), ("b", untold)]
+            ),
+            ["state-1 red-0 red-1", "state-0 blue-1", "green-0"]
+        );
+    }
+
+    #[test]
+    fn of_two_mirrors_in_one_state_partition_the_first_goes_on() {
+        let [red, blue] = ["red", "blue"].map(|name| offer(name, STATE_TOPIC, 1));
+        let offers = [("a", red.clone()), ("b", blue)];
+        for first in [0, 1] {
+            let mut members = [member("a", &[]), member("b", &[])];
+            members[first].owned = vec![TopicPartition::new(STATE_TOPIC, 0)];
+            assert!(targets(&members, &offers)[first].contains("state-0"));
+        }
+        let group = offers.map(|(id, offer)| (id.into(), offer)).into();
+        assert_eq!(red.clash(&group), Some(("red".into(), "blue".into())));
+    }
+
+    #[test]
+    fn only_the_first_member_of_a_mirror_that_others_lack_sends_topics() {
+        let [red, blue] = ["red", "blue"].map(|name| offer(name, STATE_TOPIC, 2));
+        let mut group: Offers = [("a".into(), red.clone()), ("b".into(), red.clone())].into();
+        let sends = |id, group: &Offers| red.sent(id, group, true) == red;
+        assert!(!sends("a", &group));
+        group.insert("c".into(), blue);
+        assert!(sends("a", &group) && !sends("b", &group));
+    }
+}
