@@ -7,9 +7,10 @@ use serde_json::Value;
 use truemirror::wire::api::admin::text;
 use truemirror::wire::api::list_offsets::ListOffsetsRequest;
 
+use super::acls::{all, guarded_pair};
 use crate::support::daemon::{Daemon, config};
 use crate::support::fake_broker::{FakeBroker, answer_metadata, metadata};
-use crate::support::kafka::{KafkaCluster, shared_pair, unique};
+use crate::support::kafka::{ConfigOf, KafkaCluster, shared_pair, unique};
 use crate::support::operate::offline;
 use crate::support::producer::records;
 use crate::support::steps::{arrives, produce};
@@ -79,6 +80,25 @@ async fn a_drill_measures_a_failover_and_cleans_up_also_after_an_interrupted_one
     arrives(source, destination, &[&topic]).await;
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_drill_denies_writes_as_the_mirror_does_and_works_with_log_append_time() {
+    let turn = guarded_pair().await;
+    let (source, destination) = (turn.source, turn.destination);
+    let (brokers, key) = (ConfigOf::AllBrokers, "log.message.timestamp.type");
+    let stamping = [(key, Some("LogAppendTime"))];
+    source.alter_config(&brokers, &stamping).await;
+    let (from, to) = (source.direct_bootstrap(), destination.direct_bootstrap());
+    let text = config(&from, &to, &["none"], "");
+    let text = text.replace("[[mirror]]", "[[mirror]]\nread_only = \"acl\"");
+    let file = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&file, text).unwrap();
+    let (code, printed) = offline("drill", file.path(), &[]).await;
+    source.alter_config(&brokers, &[(key, None)]).await;
+    assert_eq!(code, Some(0), "{printed}");
+    assert!(printed.contains("deny writes to the copy"), "{printed}");
+    assert!(all(destination).await.is_empty());
+}
+
 /// A real broker shows a new topic late only when it is busy.
 #[tokio::test]
 async fn a_drill_waits_until_the_source_shows_the_new_topic() {
@@ -118,12 +138,11 @@ async fn a_drill_waits_until_the_source_shows_the_new_topic() {
     )
     .unwrap();
     let mut drill = tokio::process::Command::new(env!("CARGO_BIN_EXE_truemirror"));
-    // A killed drill leaves its configuration behind.
-    let scratch = tempfile::tempdir().unwrap();
     drill
         .args(["drill", "--config"])
         .arg(file.path())
-        .env("TMPDIR", scratch.path())
+        // As in a read-only container, there is no place for a file.
+        .env("TMPDIR", "/dev/null")
         .kill_on_drop(true);
     tokio::select! {
         ended = drill.output() => panic!("the drill did not begin to write: {ended:?}"),

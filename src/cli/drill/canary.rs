@@ -10,7 +10,9 @@ use tokio::time::{Instant, sleep, timeout};
 
 use crate::domain::append::{AppendConfig, Comparison, producer_id};
 use crate::domain::error_chain::chain;
+use crate::domain::read_only::rule;
 use crate::domain::types::{TopicId, TopicPartition};
+use crate::kafka::acls::{delete_acls, describe_acls_like};
 use crate::kafka::admin::{AdminError, NewTopic, create_topic, delete_topic};
 use crate::kafka::append::{Appended, LogAppender, Standing};
 use crate::kafka::cluster::{Cluster, Lane, Topics};
@@ -53,6 +55,10 @@ pub(super) struct Canary {
     pub(super) name: Arc<str>,
     /// The state topic of the drill's own truemirror.
     pub(super) state_topic: Arc<str>,
+    /// The real mirror has `read_only = "acl"`.
+    pub(super) denies_writes: bool,
+    /// The real mirror copies the offsets of groups.
+    pub(super) copies_groups: bool,
     pub(super) request_timeout: Duration,
     pub(super) wall_clock_ms: fn() -> i64,
 }
@@ -73,7 +79,23 @@ impl Canary {
                 removed = removed.saturating_add(usize::from(self.delete(cluster, topic).await?));
             }
         }
+        // An interrupted drill leaves its ACL behind. A drill that may not read ACLs has created none.
+        if self.denies_writes && self.is_denied().await == Ok(true) {
+            let connection = self.destination.any(Lane::Control).await?;
+            let rules = [rule(&self.name)];
+            for outcome in delete_acls(&connection, &rules, self.request_timeout).await? {
+                outcome?;
+            }
+        }
         Ok(removed)
+    }
+
+    /// True if the destination has the ACL that denies writes to the topic.
+    pub(super) async fn is_denied(&self) -> Result<bool, Fault> {
+        let connection = self.destination.any(Lane::Control).await?;
+        let rule = rule(&self.name);
+        let found = describe_acls_like(&connection, &rule, false, self.request_timeout).await?;
+        Ok(found.contains(&rule))
     }
 
     /// True if there was a topic of this name.
@@ -108,7 +130,8 @@ impl Canary {
             name: Arc::clone(&self.name),
             partitions: 1,
             replication_factor: -1,
-            configs: Vec::new(),
+            // The writer takes a log append time in a response for a repeated batch.
+            configs: vec![("message.timestamp.type".into(), "CreateTime".into())],
         };
         let connection = self.source.controller().await?;
         let created = create_topic(&connection, &topic, false, self.request_timeout).await;
@@ -136,7 +159,6 @@ impl Canary {
         let (limit, clock) = (self.request_timeout, self.wall_clock_ms);
         Ok(Writer {
             appender: LogAppender::new(cluster.clone(), partition, id, config, limit, clock),
-            wall_clock_ms: clock,
         })
     }
 
@@ -223,7 +245,6 @@ impl Canary {
 #[derive(Debug)]
 pub(super) struct Writer {
     appender: LogAppender,
-    wall_clock_ms: fn() -> i64,
 }
 
 impl Writer {
@@ -243,16 +264,15 @@ impl Writer {
                 }
                 Standing::Failed(failure) => return Err(failure.into()),
             };
-            let timestamp = (self.wall_clock_ms)();
             let end = cursor.saturating_add(count);
             let records = (cursor..end).map(|offset| Record {
                 offset,
-                timestamp,
+                timestamp: -1,
                 key: None,
                 value: Some(offset.to_string().into()),
                 headers: Vec::new(),
             });
-            match self.appender.append(records.collect()).await {
+            match self.appender.append_now(records.collect()).await {
                 Appended::Yes { .. } => return Ok(end),
                 // The next round asks where the log ends.
                 Appended::Doubt => {}

@@ -5,9 +5,7 @@ mod canary;
 mod report;
 
 use std::collections::VecDeque;
-use std::fs::OpenOptions;
-use std::io::{self, Write};
-use std::os::unix::fs::OpenOptionsExt;
+use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -26,7 +24,9 @@ use crate::config::{Config, ConfigErrors};
 use crate::domain::address::Address;
 use crate::domain::drill::canary_topic;
 use crate::domain::error_chain::chain;
+use crate::domain::read_only::ReadOnlyPolicy;
 use crate::domain::state::PartitionState;
+use crate::domain::status::JobName;
 use crate::kafka::cluster::Side;
 use crate::kafka::connection::Connection;
 use crate::kafka::dial::Secured;
@@ -62,7 +62,7 @@ pub enum DrillError {
     /// An address of a cluster is wrong.
     #[error("{0}")]
     Address(String),
-    /// No port, or no file for the configuration of the drill.
+    /// The drill finds no free port.
     #[error("cannot prepare the drill: {0}")]
     Prepare(#[from] io::Error),
 }
@@ -73,6 +73,9 @@ const PATIENCE: Duration = Duration::from_secs(60);
 /// Pause between two looks at something that happens by itself.
 const LOOK: Duration = Duration::from_millis(20);
 
+/// The job for the ACL retries a passing error within this time.
+const JOB_RETRY: Duration = Duration::from_secs(7);
+
 /// Records at the source before the mirror begins, and the group's offset among them.
 const FIRST_RECORDS: i64 = 1_000;
 const GROUP_OFFSET: i64 = 500;
@@ -80,7 +83,8 @@ const GROUP_OFFSET: i64 = 500;
 /// How long the source is written to while the mirror runs.
 const LOAD: Duration = Duration::from_secs(3);
 
-/// Does one drill. `run` runs a truemirror with this configuration from this file until its future is dropped.
+/// Does one drill. `run` runs a truemirror with this configuration until its future is dropped. Its path is empty: a drill writes no
+/// file, so that it works on a read-only file system.
 ///
 /// # Errors
 /// See [`DrillError`]. A failed step is part of the report.
@@ -96,8 +100,8 @@ where
     let mirror = only(&config, args.mirror.as_deref())?;
     let name = canary_topic(&mirror.name);
     let listener = free_address()?;
-    let file = ConfigFile::write(&configured(&tables, &mirror.name, &name, &listener))?;
-    let own = Config::load(&file.0)?;
+    let own = configured(&tables, &mirror.name, &name, &listener);
+    let own = Config::parse("the configuration of the drill", &own)?;
     let connection = &config.destination.connection;
     let of = |side, servers, security| {
         let cluster = cluster(side, servers, security, connection);
@@ -109,12 +113,14 @@ where
         destination: of(Side::Destination, &here.bootstrap_servers, &here.security)?,
         state_topic: format!("{name}.state").into(),
         name,
+        denies_writes: mirror.read_only == ReadOnlyPolicy::Acl,
+        copies_groups: mirror.groups.sync,
         request_timeout: connection.request_timeout,
         wall_clock_ms,
     };
     let mut report = DrillReport::new(&mirror.name);
     if prepare(&canary, &mut report).await.is_ok() {
-        let running = run(own, file.0.clone());
+        let running = run(own, PathBuf::new());
         tokio::select! {
             ended = running => {
                 let words = ended.err().unwrap_or_else(|| "interrupted".to_owned());
@@ -165,6 +171,9 @@ async fn prepare(canary: &Canary, report: &mut DrillReport) -> Result<(), Fault>
             .await?
             .write(FIRST_RECORDS)
             .await?;
+        if !canary.copies_groups {
+            return Ok((end, format!("{end} records; mirror.groups.sync is false")));
+        }
         canary.commit(&canary.source, GROUP_OFFSET).await?;
         Ok((
             end,
@@ -207,7 +216,13 @@ async fn fail_over(
         }
         Ok(((), String::new()))
     };
-    step(report, "copy the offset of the group", work).await?;
+    if canary.copies_groups {
+        step(report, "copy the offset of the group", work).await?;
+    }
+    if canary.denies_writes {
+        let work = until_denied(&connection, canary);
+        step(report, "deny writes to the copy", work).await?;
+    }
     let work = async {
         let (end, loss) = load(canary).await?;
         Ok(((end, loss), format!("{end} records in all")))
@@ -230,6 +245,10 @@ async fn fail_over(
             return Err(Fault(format!("{} {words}", answer.error_code)));
         }
         until(&connection, canary, PartitionState::Stopped, end).await?;
+        // The drill is a super user, so its own write would not show the ACL.
+        while canary.denies_writes && canary.is_denied().await? {
+            sleep(LOOK).await;
+        }
         Ok(((), String::new()))
     };
     step(report, "stop the mirror", work).await?;
@@ -241,7 +260,10 @@ async fn fail_over(
     report.rto_seconds = Some(stopped_at.elapsed().as_secs_f64());
 
     let work = async {
-        let from = canary.committed(&canary.destination).await?;
+        let from = match canary.copies_groups {
+            true => canary.committed(&canary.destination).await?,
+            false => 0,
+        };
         let records = canary.read(&canary.destination, from, written).await?;
         let fits =
             |record: &Record| record.value.as_deref() == Some(record.offset.to_string().as_bytes());
@@ -259,7 +281,9 @@ async fn fail_over(
                 "the group reads {found} records, not {expected}"
             )));
         }
-        canary.commit(&canary.destination, written).await?;
+        if canary.copies_groups {
+            canary.commit(&canary.destination, written).await?;
+        }
         Ok(((), format!("{found} records from offset {from} on")))
     };
     step(report, "read on with the group", work).await
@@ -292,6 +316,24 @@ async fn until(
         }
         sleep(LOOK).await;
     }
+}
+
+/// Waits until an ACL denies writes to the copy. Fails with the error of the job that creates the ACL.
+async fn until_denied(connection: &Connection, canary: &Canary) -> Result<((), String), Fault> {
+    let request = DescribeClusterMirrorsRequest::default();
+    let mut failing_since = None;
+    while canary.is_denied().await != Ok(true) {
+        let answer = connection.call(&request, PATIENCE).await?;
+        let mut jobs = answer.mirrors.iter().flat_map(|mirror| &mirror.jobs);
+        let job = jobs.find(|job| *job.name == *JobName::ReadOnly.name());
+        if let Some(error) = job.and_then(|job| job.error_message.as_deref())
+            && failing_since.get_or_insert_with(Instant::now).elapsed() > JOB_RETRY
+        {
+            return Err(Fault(error.to_owned()));
+        }
+        sleep(LOOK).await;
+    }
+    Ok(((), String::new()))
 }
 
 /// Writes to the source, and compares both ends after each write. Returns the end of the source and the largest loss that a failover would
@@ -327,82 +369,47 @@ fn free_address() -> Result<Address, io::Error> {
     })
 }
 
-/// The configuration of the drill: the same clusters, and everything else apart from the real mirrors.
+/// The configuration of the drill: the settings of the real mirror, with a topic, groups, a state topic and ports of its own. ACLs and
+/// quotas are not copied, because they belong to other topics and clients.
 fn configured(tables: &Table, mirror: &str, name: &str, listener: &Address) -> String {
-    let set = |pairs: &[(&str, Value)]| {
-        let pairs = pairs.iter();
-        let pairs = pairs.map(|(key, value)| ((*key).to_owned(), value.clone()));
-        Value::Table(pairs.collect())
-    };
     let exactly = |text: &str| Value::Array(vec![Value::from(regex::escape(text))]);
     let mirrors = tables.get("mirror").and_then(Value::as_array);
     let mirrors = mirrors.into_iter().flatten().filter_map(Value::as_table);
     let named = |one: &&Table| one.get("name").and_then(Value::as_str) == Some(mirror);
-    let source = mirrors
-        .clone()
-        .find(named)
-        .and_then(|one| one.get("source"));
-    let mut destination = tables
-        .get("destination")
-        .and_then(Value::as_table)
-        .cloned()
-        .unwrap_or_default();
-    destination.remove("broker_id");
-    let replicas = tables
-        .get("state")
-        .and_then(|state| state.get("replication_factor"));
-    let mut state = vec![
-        ("topic", Value::from(format!("{name}.state"))),
-        ("partitions", Value::from(1)),
-    ];
-    state.extend(replicas.map(|replicas| ("replication_factor", replicas.clone())));
-    let mut all = Table::new();
-    for (table, value) in [
-        ("destination", Value::Table(destination)),
-        ("state", set(&state)),
-        // Not the name of the canary group, whose offsets are copied.
-        ("group", set(&[("id", format!("{name}.members").into())])),
-        ("listener", set(&[("bind", listener.to_string().into())])),
-        ("http", set(&[("bind", "127.0.0.1:0".into())])),
-        ("verify", set(&[("enabled", false.into())])),
-    ] {
-        all.insert(table.to_owned(), value);
+    let mut mirror = mirrors.clone().find(named).cloned().unwrap_or_default();
+    mirror.retain(|key, _| !["acls", "quotas"].contains(&key));
+    mirror.insert("name".to_owned(), name.into());
+    let nothing = || Value::Array(Vec::new());
+    let only = [("include", exactly(name)), ("exclude", nothing())];
+    change(&mut mirror, "topics", &only);
+    change(&mut mirror, "groups", &only);
+    change(&mut mirror, "groups", &[("interval", "200ms".into())]);
+    let mut all = tables.clone();
+    all.retain(|key, _| ["destination", "state", "group", "limits"].contains(&key));
+    if let Some(destination) = all.get_mut("destination").and_then(Value::as_table_mut) {
+        destination.remove("broker_id");
     }
-    let groups = [("include", exactly(name)), ("interval", "200ms".into())];
-    let mut mirror = Table::new();
-    for (key, value) in [
-        ("name", Some(Value::from(name))),
-        ("source", source.cloned()),
-        ("topics", Some(set(&[("include", exactly(name))]))),
-        ("groups", Some(set(&groups))),
-    ] {
-        mirror.extend(value.map(|value| (key.to_owned(), value)));
-    }
+    let state_topic = ("topic", format!("{name}.state").into());
+    change(&mut all, "state", &[state_topic, ("partitions", 1.into())]);
+    // Not the name of the canary group, whose offsets are copied.
+    let group_id = ("id", format!("{name}.members").into());
+    change(&mut all, "group", &[group_id]);
+    change(
+        &mut all,
+        "listener",
+        &[("bind", listener.to_string().into())],
+    );
+    change(&mut all, "http", &[("bind", "127.0.0.1:0".into())]);
+    change(&mut all, "verify", &[("enabled", false.into())]);
     written(&all, &mirror, &Marks::default())
 }
 
-/// A file that is deleted with this value.
-struct ConfigFile(PathBuf);
-
-impl ConfigFile {
-    fn write(text: &str) -> Result<Self, io::Error> {
-        let name = format!("truemirror-drill-{}.toml", std::process::id());
-        let path = std::env::temp_dir().join(name);
-        // Left by a process with the same number.
-        std::fs::remove_file(&path).ok();
-        let file = OpenOptions::new()
-            .write(true)
-            .create_new(true)
-            .mode(0o600)
-            .open(&path);
-        let file = file.and_then(|mut file| file.write_all(text.as_bytes()));
-        file.map(|()| Self(path))
-    }
-}
-
-impl Drop for ConfigFile {
-    fn drop(&mut self) {
-        std::fs::remove_file(&self.0).ok();
+/// Sets keys of a table, and keeps its other keys.
+fn change(parent: &mut Table, table: &str, pairs: &[(&str, Value)]) {
+    let table = parent.entry(table).or_insert_with(|| Table::new().into());
+    if let Some(table) = table.as_table_mut() {
+        let pairs = pairs.iter();
+        table.extend(pairs.map(|(key, value)| ((*key).to_owned(), value.clone())));
     }
 }
 
@@ -411,7 +418,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_drill_uses_the_clusters_and_nothing_else_of_the_configuration() {
+    fn a_drill_has_the_settings_of_the_mirror_and_none_of_its_topics() {
         let tables = toml::from_str(
             r#"
             [destination]
@@ -438,6 +445,10 @@ mod tests {
             bootstrap_servers = ["eu:9092"]
             [mirror.topics]
             include = [".*"]
+            exclude = ["t.*"]
+            replication_factor = 2
+            [mirror.acls]
+            include = ["*"]
             "#,
         )
         .unwrap();
@@ -462,6 +473,9 @@ mod tests {
             ),
             (&*name, "eu:9092".to_owned())
         );
+        assert_eq!(mirror.read_only, ReadOnlyPolicy::Acl);
+        assert_eq!(mirror.topics.replication_factor, 2);
+        assert!(mirror.acls.is_empty());
         assert!(mirror.topics.filter.matches(&name) && !mirror.topics.filter.matches("orders"));
         assert!(mirror.groups.filter.matches(&name) && !mirror.groups.filter.matches("billing"));
     }
