@@ -1,22 +1,22 @@
 //! Commands that change the desired state of topics: sends the call and prints the outcome. Must not decide what is allowed: the
 //! server does.
 
-use std::io::{self, BufRead, IsTerminal, Write};
+use std::io::Write;
 use std::sync::Arc;
 
 use super::members::{find, gather};
 use super::server::{OperateError, Server, ServerArgs};
 use super::show::unanswered;
-use super::topics::resolve;
+use super::topics::{Resolved, resolve};
 use super::words::refusal;
 use crate::cli::selection::Selection;
 use crate::domain::state::{DesiredState, PartitionState};
 use crate::host;
 use crate::wire::error_code::ErrorCode;
 use crate::wire::mirror_rpc::{
-    DeleteClusterMirrorRequest, DescribedMirrorTopic, MirrorTopicName, MirrorTopicResult,
-    PauseMirrorTopicsRequest, RecoverMirrorTopicsRequest, ResumeMirrorTopicsRequest,
-    StartMirrorTopic, StartMirrorTopicsRequest, StopMirrorTopicsRequest,
+    DeleteClusterMirrorRequest, DescribedMirror, DescribedMirrorTopic, MirrorTopicName,
+    MirrorTopicResult, PauseMirrorTopicsRequest, RecoverMirrorTopicsRequest,
+    ResumeMirrorTopicsRequest, StartMirrorTopic, StartMirrorTopicsRequest, StopMirrorTopicsRequest,
 };
 
 /// A change of mirrored topics.
@@ -77,10 +77,10 @@ impl Change {
 }
 
 /// The server's answer.
-struct Outcome {
-    code: ErrorCode,
+pub(super) struct Outcome {
+    pub(super) code: ErrorCode,
     message: Option<Arc<str>>,
-    topics: Vec<MirrorTopicResult>,
+    pub(super) topics: Vec<MirrorTopicResult>,
 }
 
 macro_rules! outcome {
@@ -108,18 +108,30 @@ impl Order<'_> {
         &self,
         change: Change,
         selection: &Selection,
-        consent: bool,
     ) -> Result<bool, OperateError> {
-        let asked = change == Change::Stop && !self.dry_run && !consent;
-        if asked && !io::stdin().is_terminal() {
-            return Err(OperateError::NoConsent);
+        let (resolved, _) = self.resolve(change, selection).await?;
+        if resolved.topics.is_empty() {
+            return self.nothing_to_do(change, selection, &resolved);
         }
-        let Some(topics) = self.resolve(change, selection).await? else {
-            return Ok(true);
-        };
-        if asked {
-            self.ask(&topics)?;
-        }
+        let outcome = self.send(change, resolved.topics, Vec::new()).await?;
+        self.tell_change(change, outcome)
+    }
+
+    pub(super) fn tell_change(
+        &self,
+        change: Change,
+        outcome: Outcome,
+    ) -> Result<bool, OperateError> {
+        self.tell(outcome, change.doing(), change.would(), change.then())
+    }
+
+    /// Sends the call. Only a stop takes `patterns`.
+    pub(super) async fn send(
+        &self,
+        change: Change,
+        topics: Vec<Arc<str>>,
+        patterns: Vec<Arc<str>>,
+    ) -> Result<Outcome, OperateError> {
         let server = Server::connect(self.server).await?;
         let mirror_name = Arc::from(self.mirror);
         let name = |name: Arc<str>| MirrorTopicName { topic_name: name };
@@ -150,7 +162,7 @@ impl Order<'_> {
                     mirror_name,
                     topics,
                     state_validation_offset: -1,
-                    patterns: Vec::new(),
+                    patterns,
                     dry_run,
                 }
             ),
@@ -163,17 +175,17 @@ impl Order<'_> {
                 }
             ),
         };
-        self.tell(outcome, change.doing(), change.would(), change.then())
+        Ok(outcome)
     }
 
-    /// The topics to change. Prints a line and returns `None` if there are none.
-    async fn resolve(
+    /// The topics to change, and the mirror if a pattern made it necessary to describe it.
+    pub(super) async fn resolve(
         &self,
         change: Change,
         selection: &Selection,
-    ) -> Result<Option<Vec<Arc<str>>>, OperateError> {
+    ) -> Result<(Resolved, Option<DescribedMirror>), OperateError> {
         if !selection.has_patterns() {
-            return Ok(Some(resolve(selection, None, |_| true).topics));
+            return Ok((resolve(selection, None, |_| true), None));
         }
         let gathered = gather(self.server, Some(self.mirror)).await?;
         for silent in &gathered.silent {
@@ -181,9 +193,16 @@ impl Order<'_> {
         }
         let mirror = find(&gathered, self.mirror)?;
         let resolved = resolve(selection, Some(mirror), |topic| change.useful(topic));
-        if !resolved.topics.is_empty() {
-            return Ok(Some(resolved.topics));
-        }
+        Ok((resolved, Some(mirror.clone())))
+    }
+
+    /// Says that the command changes no topic. It is an error if no topic matches.
+    pub(super) fn nothing_to_do(
+        &self,
+        change: Change,
+        selection: &Selection,
+        resolved: &Resolved,
+    ) -> Result<bool, OperateError> {
         if resolved.left_out.is_empty() {
             return Err(OperateError::NoTopic {
                 mirror: self.mirror.to_owned(),
@@ -198,33 +217,7 @@ impl Order<'_> {
             change.would()
         );
         say(&mut host::stdout(), &line)?;
-        Ok(None)
-    }
-
-    /// Asks for the word "yes": a stray return key must not confirm.
-    fn ask(&self, topics: &[Arc<str>]) -> Result<(), OperateError> {
-        let names: Vec<&str> = topics.iter().map(|name| &**name).collect();
-        let question = format!(
-            "Stop is one-way: these topics become ordinary, writable topics. To mirror them again, you must copy them from the \
-             beginning.\n(truemirror pause is reversible.)\n\n  mirror  {}\n  topics  {}\n\nType yes to stop them: ",
-            self.mirror,
-            names.join(", ")
-        );
-        let mut stderr = host::stderr();
-        let asked = stderr
-            .write_all(question.as_bytes())
-            .and_then(|()| stderr.flush());
-        asked.map_err(OperateError::Output)?;
-        let mut answer = String::new();
-        io::stdin()
-            .lock()
-            .read_line(&mut answer)
-            .map_err(|_| OperateError::NoConsent)?;
-        if answer.trim().eq_ignore_ascii_case("yes") {
-            Ok(())
-        } else {
-            Err(OperateError::Declined)
-        }
+        Ok(true)
     }
 
     /// Starts topics; true if no topic was refused. The server resolves patterns: only it knows the topics of the source.
@@ -336,7 +329,7 @@ fn topics_of(count: usize) -> String {
     format!("{count} topic{}", if count == 1 { "" } else { "s" })
 }
 
-fn say(to: &mut impl Write, line: &str) -> Result<(), OperateError> {
+pub(super) fn say(to: &mut impl Write, line: &str) -> Result<(), OperateError> {
     writeln!(to, "{line}").map_err(OperateError::Output)
 }
 

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use clap::Args;
 
-use super::members::{Gathered, find, gather, refused};
+use super::members::{Gathered, find, gather, merge, refused};
 use super::server::{OperateError, Server, ServerArgs, duration};
 use super::show::{restored, state_of, table, time};
 use crate::cli::selection::Selection;
@@ -21,7 +21,7 @@ use crate::wire::mirror_rpc::{
 /// What a failover may lose, for schedulers.
 #[derive(Clone, Copy, Debug, Default, Args)]
 pub struct LimitArgs {
-    /// With --dry-run: exit with 3 if a failover now would lose more records, or if the number is unknown
+    /// With --dry-run: exit with 3 if a failover now would lose more records, or if the number is unknown; 0 also refuses open transactions
     #[arg(long, value_name = "RECORDS", requires = "dry_run")]
     pub max_loss: Option<u64>,
     /// With --dry-run: exit with 3 if a failover now would lose records of a longer time, or if the time is unknown
@@ -50,6 +50,8 @@ struct Row<'f> {
     lag: Option<Duration>,
     /// Its open transactions, as lines; `None` if unknown.
     open: Option<Vec<String>>,
+    /// Its partitions that a stop leaves as they are, as lines.
+    halted: Vec<String>,
 }
 
 /// The forecast for the selected topics.
@@ -77,13 +79,57 @@ pub(super) async fn ask(args: &ServerArgs, mirror: &str) -> Result<Answers, Oper
         let server = Server::connect(args).await?;
         server.call(&request).await
     };
-    let (answer, gathered) = tokio::try_join!(asked, gather(args, Some(mirror)))?;
+    let (answer, mut gathered) = tokio::try_join!(asked, gather(args, Some(mirror)))?;
     refused(&answer)?;
     let mut forecasts = answer.forecasts.into_iter();
-    Ok(Answers {
-        gathered,
-        forecast: forecasts.find(|one| *one.mirror_name == *mirror),
-    })
+    let forecast = forecasts.find(|one| *one.mirror_name == *mirror);
+    if let Some(forecast) = &forecast {
+        gathered.mirrors = merge(vec![gathered.mirrors, vec![listed(forecast)]]);
+    }
+    Ok(Answers { gathered, forecast })
+}
+
+/// The partitions of a forecast, without states. The processes do not describe the newest partitions of the source yet.
+fn listed(forecast: &MirrorForecast) -> DescribedMirror {
+    let topics = forecast.partitions.iter().map(|one| DescribedMirrorTopic {
+        topic_name: Arc::clone(&one.topic_name),
+        partitions: vec![DescribedMirrorPartition {
+            partition_index: one.partition_index,
+            state_value: PartitionState::Unknown.name().into(),
+            ..DescribedMirrorPartition::default()
+        }],
+        ..DescribedMirrorTopic::default()
+    });
+    DescribedMirror {
+        mirror_name: Arc::clone(&forecast.mirror_name),
+        topics: topics.collect(),
+        ..DescribedMirror::default()
+    }
+}
+
+/// A line for each FAILED partition of a topic, and one if the topic is paused. `missing` gives the forecast of a partition.
+pub(super) fn halted(topic: &DescribedMirrorTopic, missing: impl Fn(i32) -> Count) -> Vec<String> {
+    let name = &topic.topic_name;
+    let missing = |one: &DescribedMirrorPartition| missing(one.partition_index);
+    let failed = topic.partitions.iter();
+    let failed = failed.filter(|one| state_of(one) == PartitionState::Failed);
+    let mut lines: Vec<String> = failed
+        .map(|one| {
+            format!(
+                "{name}, partition {} is FAILED: a stop loses its missing records ({}), also while the source answers; reason: {}",
+                one.partition_index,
+                missing(one),
+                one.error_message.as_deref().unwrap_or("unknown")
+            )
+        })
+        .collect();
+    if topic.desired_state == PartitionState::Paused.number() {
+        let missing: Count = topic.partitions.iter().map(missing).sum();
+        lines.push(format!(
+            "{name} is PAUSED: a stop loses its missing records ({missing}), also while the source answers; truemirror resume copies them"
+        ));
+    }
+    lines
 }
 
 impl Answers {
@@ -94,6 +140,13 @@ impl Answers {
         selection: &Selection,
     ) -> Result<Losses<'_>, OperateError> {
         let mirror = find(&self.gathered, mirror)?;
+        let mut topics = mirror.topics.iter();
+        if !topics.any(|topic| selection.means(&topic.topic_name)) {
+            return Err(OperateError::NoTopic {
+                mirror: mirror.mirror_name.to_string(),
+                patterns: selection.texts(),
+            });
+        }
         let forecast = self.forecast.as_ref();
         Ok(Losses {
             rows: rows(mirror, forecast, |topic| selection.means(topic)),
@@ -119,10 +172,14 @@ fn rows<'f>(
         .filter_map(|topic| {
             let mirrored = topic.partitions.iter();
             let mirrored: Vec<_> = mirrored
-                .filter(|one| state_of(one) != PartitionState::Stopped)
                 .map(|one| {
                     let name = (&*topic.topic_name, one.partition_index);
                     (one, known.get(&name).copied())
+                })
+                // A partition stays STOPPED for a moment after a start.
+                .filter(|(one, _)| {
+                    state_of(one) != PartitionState::Stopped
+                        || topic.desired_state == PartitionState::Mirroring.number()
                 })
                 .collect();
             let lags = mirrored.iter().map(|(one, loss)| lag(one, *loss));
@@ -133,6 +190,10 @@ fn rows<'f>(
                 records: mirrored.iter().map(|(_, loss)| count(*loss)).sum(),
                 lag: lags.collect::<Option<Vec<_>>>().map(longest),
                 open: opens.collect::<Option<Vec<_>>>().map(|all| all.concat()),
+                halted: halted(topic, |index| {
+                    let loss = known.get(&(&*topic.topic_name, index));
+                    count(loss.copied())
+                }),
             })
         })
         .collect()
@@ -193,6 +254,31 @@ impl Losses<'_> {
         all.map(longest)
     }
 
+    /// The topics that are not stopped.
+    pub(super) fn topics(&self) -> impl Iterator<Item = &Arc<str>> {
+        self.rows.iter().map(|row| &row.topic.topic_name)
+    }
+
+    /// The records that a stop leaves out although the source answers, as lines.
+    fn left_out(&self) -> impl Iterator<Item = String> {
+        let halted = self.rows.iter().flat_map(|row| &row.halted);
+        let open = self.rows.iter().flat_map(|row| row.open.iter().flatten());
+        halted.chain(open).cloned()
+    }
+
+    /// The loss in a few lines, for the confirmation of a stop.
+    pub(super) fn summary(&self) -> String {
+        let first = format!(
+            "Records that only the source has: {}. If the source answers, the stop copies them first, with these exceptions:",
+            self.records()
+        );
+        let mut lines: Vec<String> = self.left_out().map(|line| format!("  {line}")).collect();
+        if lines.is_empty() {
+            lines.push("  none known".to_owned());
+        }
+        format!("{first}\n{}", lines.join("\n"))
+    }
+
     /// The forecast, with a final line feed; empty if the command would stop nothing.
     pub(super) fn text(&self) -> String {
         if self.rows.is_empty() {
@@ -226,12 +312,8 @@ impl Losses<'_> {
             table.trim_fmt(),
             String::new(),
         ];
-        lines.extend(
-            self.rows
-                .iter()
-                .flat_map(|row| row.open.iter().flatten())
-                .cloned(),
-        );
+        lines.extend(self.left_out());
+        lines.extend(self.gaps());
         lines.extend(self.groups());
         lines.extend(self.changes());
         lines.push(format!(
@@ -240,6 +322,20 @@ impl Losses<'_> {
         ));
         lines.push(String::new());
         lines.join("\n")
+    }
+
+    /// Earlier losses of partitions that are not FAILED, such as gaps. The source does not have these records either.
+    fn gaps(&self) -> impl Iterator<Item = String> {
+        self.rows.iter().flat_map(|row| {
+            let mirroring = row.topic.partitions.iter();
+            let mirroring = mirroring.filter(|one| state_of(one) == PartitionState::Mirroring);
+            mirroring.filter_map(|one| {
+                let words = one.error_message.as_deref();
+                let words = words.filter(|words| words.contains("acknowledges this"))?;
+                let (topic, index) = (&row.topic.topic_name, one.partition_index);
+                Some(format!("{topic}, partition {index}: {words}"))
+            })
+        })
     }
 
     fn stop_time(&self) -> Option<String> {
@@ -299,6 +395,14 @@ impl Losses<'_> {
         let records = self.records();
         if let Some(limit) = limits.max_loss.filter(|limit| !records.is_within(*limit)) {
             faults.push(format!("missing records: {records}, --max-loss is {limit}"));
+        }
+        // A producer's commit is acknowledged before the partitions show it.
+        let is_open = |row: &&Row<'_>| row.open.as_ref().is_some_and(|open| !open.is_empty());
+        if let (Some(0), Some(row)) = (limits.max_loss, self.rows.iter().find(is_open)) {
+            let topic = &row.topic.topic_name;
+            faults.push(format!(
+                "{topic} has an open transaction that may yet commit, --max-loss is 0"
+            ));
         }
         let lag = self.lag();
         let is_within = |limit: &Duration| lag.is_some_and(|lag| lag <= *limit);
@@ -419,6 +523,44 @@ mod tests {
             );
         }
         assert!(!text.contains("done"), "{text}");
+    }
+
+    #[test]
+    fn the_confirmation_names_a_failed_partition_and_its_loss() {
+        let mut failed = partition(1, PartitionState::Failed, -1);
+        failed.error_message = Some("the logs differ".into());
+        let mirror = DescribedMirror {
+            topics: vec![topic("orders", vec![failed])],
+            ..DescribedMirror::default()
+        };
+        let forecast = forecast();
+        let losses = Losses {
+            rows: rows(&mirror, Some(&forecast), |_| true),
+            forecast: Some(&forecast),
+        };
+        let line = "orders, partition 1 is FAILED: a stop loses its missing records (5), also while the source answers; reason: the logs differ";
+        for text in [losses.summary(), losses.text()] {
+            assert!(text.contains(line), "{text}");
+        }
+    }
+
+    #[test]
+    fn no_loss_needs_all_transactions_to_have_ended() {
+        let (mirror, mut forecast) = (mirror(), forecast());
+        for partition in &mut forecast.partitions {
+            (partition.least_records, partition.most_records) = (0, 0);
+        }
+        let limits = LimitArgs {
+            max_loss: Some(0),
+            max_lag: None,
+        };
+        for (topic, within) in [("orders", false), ("quiet", true)] {
+            let losses = Losses {
+                rows: rows(&mirror, Some(&forecast), |name| name == topic),
+                forecast: Some(&forecast),
+            };
+            assert_eq!(losses.judge(&limits).is_ok(), within, "{topic}");
+        }
     }
 
     #[test]

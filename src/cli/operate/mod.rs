@@ -8,6 +8,7 @@ mod list;
 mod members;
 mod server;
 mod show;
+mod stop;
 mod topics;
 mod words;
 
@@ -241,9 +242,9 @@ impl ChangeArgs {
         Selection::new(&self.topics.topics, self.topics.all)
     }
 
-    async fn ask(&self, change: Change, consent: bool) -> Result<bool, OperateError> {
+    async fn ask(&self, change: Change) -> Result<bool, OperateError> {
         let selection = self.selection();
-        self.of.order().change(change, &selection, consent).await
+        self.of.order().change(change, &selection).await
     }
 }
 
@@ -265,7 +266,7 @@ pub async fn start(args: &StartArgs) -> Result<bool, OperateError> {
 /// # Errors
 /// See [`OperateError`].
 pub async fn pause(args: &ChangeArgs) -> Result<bool, OperateError> {
-    args.ask(Change::Pause, true).await
+    args.ask(Change::Pause).await
 }
 
 /// Resumes paused topics. True if no topic was refused.
@@ -273,7 +274,7 @@ pub async fn pause(args: &ChangeArgs) -> Result<bool, OperateError> {
 /// # Errors
 /// See [`OperateError`].
 pub async fn resume(args: &ChangeArgs) -> Result<bool, OperateError> {
-    args.ask(Change::Resume, true).await
+    args.ask(Change::Resume).await
 }
 
 /// Stops topics, after a confirmation. A dry run also shows what a failover would lose if the source died now. True if no topic was
@@ -287,15 +288,12 @@ pub async fn stop(args: &StopArgs) -> Result<bool, OperateError> {
         mirror,
         dry_run,
     } = &args.change.of;
-    let answers = match dry_run {
-        true => Some(forecast::ask(server, mirror).await),
-        false => None,
-    };
-    let accepted = args.change.ask(Change::Stop, args.yes).await?;
-    let Some(answers) = answers.filter(|_| accepted) else {
-        return Ok(accepted);
-    };
     let selection = args.change.selection();
+    let accepted = args.change.of.order().stop(&selection, args.yes).await?;
+    if !accepted || !dry_run {
+        return Ok(accepted);
+    }
+    let answers = forecast::ask(server, mirror).await;
     let losses = answers.as_ref().map_err(ToString::to_string);
     let losses = losses.and_then(|answers| {
         let losses = answers.losses(mirror, &selection);
@@ -320,7 +318,7 @@ pub async fn stop(args: &StopArgs) -> Result<bool, OperateError> {
 /// # Errors
 /// See [`OperateError`].
 pub async fn recover(args: &ChangeArgs) -> Result<bool, OperateError> {
-    args.ask(Change::Recover, true).await
+    args.ask(Change::Recover).await
 }
 
 /// Deletes a mirror. True if the mirror is deleted.
