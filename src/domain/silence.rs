@@ -11,10 +11,10 @@ pub const SILENT: Duration = Duration::from_secs(10);
 /// A living source has this long to name a leader for the partition, or to send its records.
 pub const RECORDS: Duration = Duration::from_secs(60);
 
-/// True if a stop need not wait for the source at all. `has_failed` says that the last request to the cluster failed. This alone proves
-/// nothing: a single connection can hang while fetches get their answers.
+/// True if the source counted as dead before the stop. `has_failed` says that the last request to the cluster failed. This alone proves
+/// nothing: a single connection can hang while fetches get their answers. The source may also be back by now, so a stop still asks it once.
 pub fn is_known_dead(has_failed: bool, silent_for: Option<Duration>, long_poll: Duration) -> bool {
-    has_failed && silent_for.is_none_or(|silent_for| silent_for > long_poll + REFUSED)
+    has_failed && silent_for.is_some_and(|silent_for| silent_for > long_poll + REFUSED)
 }
 
 /// How long the source has been silent, after a question about the partition has got no answer.
@@ -33,11 +33,19 @@ pub struct Silence {
 impl Silence {
     /// True if the stop must go on without the source. One dead broker is not enough: its partitions get another leader.
     pub fn is_gone(&self) -> bool {
-        let patience = if self.refused { REFUSED } else { SILENT };
         let cluster = self
             .cluster
-            .is_some_and(|since| since.min(self.partition) > self.long_poll + patience);
+            .is_some_and(|since| since.min(self.partition) > self.patience());
         cluster || self.partition > self.long_poll + RECORDS
+    }
+
+    /// The same for a source that [is known to be dead](is_known_dead): its silence before the stop counts too.
+    pub(crate) fn is_still_gone(&self) -> bool {
+        self.cluster > Some(self.patience()) || self.is_gone()
+    }
+
+    fn patience(&self) -> Duration {
+        self.long_poll + if self.refused { REFUSED } else { SILENT }
     }
 }
 

@@ -44,6 +44,8 @@ pub(super) struct ProduceLane {
     /// How many connections of the lane were lost.
     pub(super) losses: u64,
     pub(super) in_flight: usize,
+    /// The requests in flight that wait for the followers.
+    pub(super) replicating: usize,
     /// Partitions that may have something to send.
     pub(super) listed: VecDeque<PartitionKey>,
     /// The same for partitions with a backlog. They come last, and only as fast as `back_off` allows. The oldest answer of the source is
@@ -86,6 +88,7 @@ impl ProduceLane {
 #[derive(Debug)]
 pub(super) struct Produced {
     pub(super) lane: LaneKey,
+    pub(super) acks_all: bool,
     pub(super) backlog_bytes: usize,
     pub(super) took: Duration,
     pub(super) outcomes: Vec<(Sent, Outcome)>,

@@ -7,7 +7,8 @@ use tokio::time::Instant;
 use tracing::{debug, info};
 
 use super::appender::{
-    LANE_DEPTH, LaneKey, Outcome, Produced, REQUEST_BYTES, RequestDraft, outcomes, remedy,
+    LANE_DEPTH, LaneKey, Outcome, ProduceLane, Produced, REQUEST_BYTES, RequestDraft, outcomes,
+    remedy,
 };
 use super::markers::Fillers;
 use super::partition::PartitionKey;
@@ -29,7 +30,10 @@ use crate::wire::error_code::ErrorCode;
 
 /// The number of lanes for each broker with acks=all. A connection then stands still until the followers have its batches, so more
 /// connections help. With acks=1, one connection keeps a broker busy.
-const LANES_ACKS_ALL: usize = 3;
+const LANES_ACKS_ALL: i32 = 3;
+
+/// With acks=1: the lane of partitions with holes. Their batches wait for the followers, which must not delay other partitions.
+const HOLES_LANE: u16 = 1;
 
 impl Mirror {
     /// Carries out one effect of a partition's machine.
@@ -54,13 +58,7 @@ impl Mirror {
                     let producer_id = partition.machine.producer_id();
                     self.reads
                         .want_producer(broker, producer_id, key, generation, name);
-                    let lane = self.lane_of(key);
-                    let losses = lane
-                        .and_then(|lane| self.lanes.get(&lane))
-                        .map_or(0, |lane| lane.losses);
-                    if let Some(partition) = self.partitions.get_mut(&key) {
-                        partition.lane_losses = losses;
-                    }
+                    self.note_lane(key);
                 }
             }
             Effect::Wait { pause, id } => {
@@ -83,6 +81,9 @@ impl Mirror {
             },
             Effect::Ready { cursor } => {
                 partition.position(cursor);
+                if partition.life.works() {
+                    partition.differs_from = None;
+                }
                 partition.queue.continues |= partition.machine.resume_cause()
                     == ResumeCause::Started
                     && partition.logs.destination_start < Some(cursor);
@@ -121,7 +122,7 @@ impl Mirror {
                 let fillers = Fillers {
                     key,
                     generation,
-                    permit: partition.permits.issue(self.parts.group.lease()),
+                    permit: partition.permits.issue(&self.ownership),
                     partition: name,
                     producer_id: partition.machine.producer_id(),
                     producer_epoch,
@@ -322,15 +323,21 @@ impl Mirror {
     pub(super) fn lane_of(&self, key: PartitionKey) -> Option<LaneKey> {
         let partition = self.partitions.get(&key)?;
         let (broker, _) = partition.leader?;
-        let lanes = match self.parts.config.append.acks {
-            Acks::Leader => 1,
-            Acks::All => LANES_ACKS_ALL,
+        let number = match self.parts.config.append.acks {
+            Acks::Leader if partition.has_holes => HOLES_LANE,
+            Acks::Leader => 0,
+            Acks::All => u16::try_from(partition.name.partition % LANES_ACKS_ALL).unwrap_or(0),
         };
-        let number = usize::try_from(partition.name.partition).unwrap_or(0) % lanes;
-        Some(LaneKey {
-            broker,
-            number: u16::try_from(number).unwrap_or(0),
-        })
+        Some(LaneKey { broker, number })
+    }
+
+    /// Notes the lost connections of the partition's lane. Call it before the machine asks the leader.
+    pub(super) fn note_lane(&mut self, key: PartitionKey) {
+        let lane = self.lane_of(key).and_then(|lane| self.lanes.get(&lane));
+        let losses = lane.map_or(0, |lane| lane.losses);
+        if let Some(partition) = self.partitions.get_mut(&key) {
+            partition.lane_losses = losses;
+        }
     }
 
     /// Adds a partition to its lane's list of partitions that may have something to send.
@@ -383,27 +390,22 @@ impl Mirror {
             }
             return;
         };
-        while self
-            .lanes
-            .get(&lane_key)
-            .is_some_and(|lane| lane.in_flight < LANE_DEPTH)
-            && !self.must_wait(Side::Destination)
+        // The broker reads nothing more while a request waits for the followers. The next batches share one request behind it.
+        let shares = self.parts.config.append.acks == Acks::Leader && lane_key.number == HOLES_LANE;
+        let has_room =
+            |lane: &ProduceLane| lane.in_flight < LANE_DEPTH && !(shares && lane.replicating > 0);
+        while self.lanes.get(&lane_key).is_some_and(has_room) && !self.must_wait(Side::Destination)
         {
             let (normal, replicated) = self.draft(lane_key);
             if normal.is_empty() && replicated.is_empty() {
                 return;
             }
-            self.send(
-                lane_key,
-                &connection,
-                normal,
-                self.parts.config.append.acks.number(),
-            );
-            self.send(lane_key, &connection, replicated, Acks::All.number());
+            self.send(lane_key, &connection, normal, Acks::Leader);
+            self.send(lane_key, &connection, replicated, Acks::All);
         }
     }
 
-    /// Takes the next batch of every listed partition that may send one. The first request has the usual acks. The batches of the second
+    /// Takes the next batch of every listed partition that may send one. The first request has acks=1. The batches of the second
     /// must be replicated before the answer.
     fn draft(&mut self, lane_key: LaneKey) -> (RequestDraft, RequestDraft) {
         let (mut normal, mut replicated) = (RequestDraft::default(), RequestDraft::default());
@@ -477,7 +479,14 @@ impl Mirror {
                 span,
                 request_bytes - drafted,
             );
-            match partition.machine.append(&span, now_ms) {
+            // The first hole waits for the high watermark in any case.
+            let acks_all = self.parts.config.append.acks == Acks::All
+                || partition.has_holes && partition.queue.hole_follows();
+            let appended = match acks_all {
+                true => partition.machine.append_replicated(&span, now_ms),
+                false => partition.machine.append(&span, now_ms),
+            };
+            match appended {
                 Ok(send) => {
                     let draft = if send.acks_all {
                         &mut replicated
@@ -488,7 +497,7 @@ impl Mirror {
                     if is_backlog {
                         draft.backlog_bytes = draft.backlog_bytes.saturating_add(span.size_bytes);
                     }
-                    partition.queue.send(Instant::now());
+                    partition.queue.send();
                     if partition
                         .queue
                         .next_span()
@@ -511,7 +520,13 @@ impl Mirror {
         (normal, replicated)
     }
 
-    fn send(&mut self, lane_key: LaneKey, connection: &Connection, draft: RequestDraft, acks: i16) {
+    fn send(
+        &mut self,
+        lane_key: LaneKey,
+        connection: &Connection,
+        draft: RequestDraft,
+        acks: Acks,
+    ) {
         if draft.is_empty() {
             return;
         }
@@ -519,11 +534,13 @@ impl Mirror {
             return;
         };
         lane.in_flight = lane.in_flight.saturating_add(1);
+        let acks_all = acks == Acks::All;
+        lane.replicating = lane.replicating.saturating_add(usize::from(acks_all));
         let timeout = self.parts.request_timeout;
         let (backlog_bytes, sent_at) = (draft.backlog_bytes, Instant::now());
         self.append_pace.count(draft.bytes);
         lane.back_off.sent(backlog_bytes);
-        let (request, sent) = draft.finish(acks, timeout);
+        let (request, sent) = draft.finish(acks.number(), timeout);
         let pending = connection.enqueue_produce(&request, timeout);
         self.asked.push(
             async move {
@@ -540,7 +557,7 @@ impl Mirror {
                     }
                 };
                 let outcomes = sent.into_iter().zip(outcomes).collect();
-                Event::Produced(Produced { lane: lane_key, backlog_bytes, took: sent_at.elapsed(), outcomes, lost })
+                Event::Produced(Produced { lane: lane_key, acks_all, backlog_bytes, took: sent_at.elapsed(), outcomes, lost })
             }
             .boxed(),
         );
@@ -549,6 +566,7 @@ impl Mirror {
     pub(super) fn produced(&mut self, produced: Produced) {
         let Produced {
             lane: lane_key,
+            acks_all,
             backlog_bytes,
             took,
             outcomes,
@@ -556,6 +574,7 @@ impl Mirror {
         } = produced;
         if let Some(lane) = self.lanes.get_mut(&lane_key) {
             lane.in_flight = lane.in_flight.saturating_sub(1);
+            lane.replicating = lane.replicating.saturating_sub(usize::from(acks_all));
             if let Some(pause) = lane
                 .back_off
                 .answered(backlog_bytes, took, self.begun.elapsed())

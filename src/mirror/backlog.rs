@@ -230,7 +230,7 @@ mod tests {
         let queue = &mut rig.partition(key).queue;
         while !queue.is_empty() {
             assert!(queue.is_backlog());
-            queue.send(Instant::now());
+            queue.send();
         }
         rig.queue(key, end + 1);
         assert!(!rig.partition(key).queue.is_backlog());

@@ -9,6 +9,7 @@ use super::filling::Trimmed;
 use super::markers::MarkerLane;
 use super::partition::PartitionKey;
 use super::reads::NoEnds;
+use super::resting::RestingEnds;
 use super::seat::Ended;
 use super::source_leader::FetcherKey;
 use super::{Mirror, transactions};
@@ -51,8 +52,18 @@ pub(super) enum Event {
     Located {
         key: PartitionKey,
         generation: u64,
+        /// The offset that the source refused.
+        offset: i64,
         ends: Option<(i64, i64)>,
     },
+    /// Where both logs start. The source was asked last.
+    StartsCompared {
+        key: PartitionKey,
+        generation: u64,
+        destination_start: i64,
+        source_start: Option<i64>,
+    },
+    RestingEnds(RestingEnds),
     Identified {
         key: PartitionKey,
         generation: u64,
@@ -148,8 +159,16 @@ impl Mirror {
             Event::Located {
                 key,
                 generation,
+                offset,
                 ends,
-            } => self.located(key, generation, ends),
+            } => self.located(key, generation, offset, ends),
+            Event::StartsCompared {
+                key,
+                generation,
+                destination_start,
+                source_start,
+            } => self.compare_starts(key, generation, destination_start, source_start),
+            Event::RestingEnds(ends) => self.resting_ends_read(ends),
             Event::Identified {
                 key,
                 generation,

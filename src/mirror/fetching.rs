@@ -515,6 +515,7 @@ impl Mirror {
                         Event::Located {
                             key,
                             generation,
+                            offset,
                             ends,
                         }
                     }
@@ -534,8 +535,14 @@ impl Mirror {
         }
     }
 
-    /// Takes start and end of the source's log, after the source refused the next offset as out of range.
-    pub(super) fn located(&mut self, key: PartitionKey, generation: u64, ends: Option<(i64, i64)>) {
+    /// Takes start and end of the source's log, after the source refused `offset` as out of range.
+    pub(super) fn located(
+        &mut self,
+        key: PartitionKey,
+        generation: u64,
+        offset: i64,
+        ends: Option<(i64, i64)>,
+    ) {
         // While the machine reads the destination's log, the next offset is not known.
         let Some(partition) = self
             .partitions
@@ -544,7 +551,10 @@ impl Mirror {
         else {
             return;
         };
-        let (Some((start, end)), offset) = (ends, partition.queue.reading.offset) else {
+        // The ends say nothing about a later offset, nor about a copy that another owner has continued. The next fetch asks again.
+        let is_current =
+            partition.queue.reading.offset == offset && self.ownership.holds(&partition.name);
+        let Some((start, end)) = ends.filter(|_| is_current) else {
             return;
         };
         partition.logs.source_start = Some(start);
@@ -623,7 +633,8 @@ mod tests {
         rig.lead(Side::Source, 1, 2);
         rig.mirror.follow_source_leaders();
         let generation = rig.partition(key).generation;
-        rig.mirror.located(key, generation, Some((20, 30)));
+        let offset = rig.partition(key).queue.reading.offset;
+        rig.mirror.located(key, generation, offset, Some((20, 30)));
         let reading = &rig.partition(key).queue.reading;
         assert_eq!((reading.offset, reading.epoch), (20, LeaderEpoch::NONE));
         assert!(!rig.partition(key).may_append());
@@ -654,7 +665,8 @@ mod tests {
         let mut rig = Rig::new();
         let key = rig.mirroring(10);
         let generation = rig.partition(key).generation;
-        rig.mirror.located(key, generation, Some((20, 30)));
+        let offset = rig.partition(key).queue.reading.offset;
+        rig.mirror.located(key, generation, offset, Some((20, 30)));
         let write = rig.partition(key).recorded.wanted.clone().unwrap();
         rig.mirror.save_all();
         let hole = rig.partition(key).queue.next_hole().unwrap();
@@ -725,7 +737,8 @@ mod tests {
             let answer = |rig: &mut Rig, end| {
                 if by_offset {
                     let generation = rig.partition(key).generation;
-                    rig.mirror.located(key, generation, Some((0, end)));
+                    let offset = rig.partition(key).queue.reading.offset;
+                    rig.mirror.located(key, generation, offset, Some((0, end)));
                 } else {
                     rig.fetched(key, replaced_from(end));
                 }

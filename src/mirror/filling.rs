@@ -29,9 +29,6 @@ const PROBE_PATIENCE: Duration = Duration::from_secs(5);
 /// A lag may be overstated by this much, because both ends are read at different times.
 const SURELY_BEHIND: Duration = Duration::from_secs(2);
 
-/// Fillers follow a batch within this time without a check of the log, which would cost each small transaction another request.
-const RIGHT_AFTER: Duration = Duration::from_millis(100);
-
 /// From this width on, the progress of a hole is shown, because filling takes a while.
 const WIDE: i64 = 10_000;
 
@@ -212,28 +209,25 @@ impl Mirror {
 
     /// Fills the next hole of a partition, if this process may decide.
     pub(super) fn fill(&mut self, key: PartitionKey, hole: Hole) {
-        if !self.parts.group.lease().may_decide() {
-            // The next tick looks again.
-            return;
-        }
         let Some(partition) = self.partitions.get_mut(&key) else {
             return;
         };
-        // The next owner could not tell a filled gap from a hole, so the gap is recorded first.
-        if partition.recorded.may_lack_gap() {
+        // The next owner could not tell a filled gap from a hole, so the gap is recorded first. The next tick looks again.
+        if !self.ownership.holds(&partition.name) || partition.recorded.may_lack_gap() {
             return;
         }
-        let is_late = partition
-            .queue
-            .sent_at
-            .is_some_and(|at| at.elapsed() > RIGHT_AFTER);
+        // The partition moves to another lane now, so the machine must ask the leader again.
+        let is_first = !std::mem::replace(&mut partition.has_holes, true);
         // No comparison would find a filler in place of a record that the source has removed.
         let is_gap = Some(hole.first_offset) < partition.logs.source_start;
-        let effect = partition.machine.fill(hole.end_offset, is_late || is_gap);
+        let effect = partition.machine.fill(hole.end_offset, is_first || is_gap);
         if partition.machine.is_filling() {
             partition.queue.begin_hole(Instant::now());
         }
         self.effects.push_back((key, partition.generation, effect));
+        if is_first {
+            self.note_lane(key);
+        }
     }
 
     /// Lists partitions with a hole or prefix again, because it could not be filled before.
@@ -283,6 +277,8 @@ impl Mirror {
             if !is_logged
                 && partition.state() == PartitionState::Mirroring
                 && behind > kept.saturating_add(SURELY_BEHIND)
+                // Another owner may have kept up.
+                && self.ownership.holds(&partition.name)
             {
                 missed.push((*key, behind));
             }
@@ -386,9 +382,6 @@ impl Mirror {
 
     /// Removes the first offsets of partitions at the destination, up to where the source's log starts.
     pub(super) fn trim(&mut self, keys: &[PartitionKey]) {
-        if !self.parts.group.lease().may_decide() {
-            return;
-        }
         let mut wanted: BTreeMap<BrokerId, Vec<Removal>> = BTreeMap::new();
         let now = Instant::now();
         for key in keys {
@@ -407,12 +400,15 @@ impl Mirror {
             let Some(start) = partition.life.wanted_start(&partition.logs, recorded) else {
                 continue;
             };
+            if !self.ownership.holds(&partition.name) {
+                continue;
+            }
             partition.life.set_trim(Trim::InFlight);
             partition.logs.expect_start(start);
             wanted.entry(broker).or_default().push(Removal {
                 key: *key,
                 generation: partition.generation,
-                permit: partition.permits.issue(self.parts.group.lease()),
+                permit: partition.permits.issue(&self.ownership),
                 partition: partition.name.clone(),
                 start,
             });
@@ -480,7 +476,9 @@ async fn trim_at(
     timeout: Duration,
 ) -> Vec<Trimmed> {
     let connection = cluster.broker(broker, Lane::Control).await;
-    let (sent, outdated): (Vec<_>, Vec<_>) = wanted.iter().partition(|one| one.permit.holds());
+    let (sent, outdated): (Vec<_>, Vec<_>) = wanted
+        .iter()
+        .partition(|one| one.permit.holds(&one.partition));
     let parts: Vec<_> = sent
         .iter()
         .map(|one| (one.partition.clone(), one.start))
@@ -565,7 +563,7 @@ fn forecast(spent: Duration, done: i64, left: i64) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::domain::append::{DRAIN, EndRead, FillAnswer};
+    use crate::domain::append::{Answer, DRAIN, EndRead, FillAnswer};
     use crate::mirror::rig::Rig;
 
     #[tokio::test(start_paused = true)]
@@ -582,16 +580,16 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn late_fillers_and_fillers_of_a_gap_need_a_whole_and_replicated_log() {
-        // ms since the last batch, start of the source's log, end and high watermark of the copy
-        for (case, since_batch, source_start, log_end_offset, high_watermark, is_filled) in [
-            ("right after the batch", 0, 0, 11, 8, true),
-            ("late", 200, 0, 11, 11, true),
-            ("late, followers lag", 200, 0, 11, 8, false),
-            ("late, records are lost", 200, 0, 8, 8, false),
-            ("gap", 0, 12, 11, 11, true),
-            ("gap, followers lag", 0, 12, 11, 8, false),
-            ("gap, records are lost", 0, 12, 8, 8, false),
+    async fn fillers_need_a_whole_and_replicated_log() {
+        // Whether the batch before has acks=all, start of the source's log, end and high watermark of the copy.
+        for (case, acks_all, source_start, log_end_offset, high_watermark, is_filled) in [
+            ("the answer is the proof", true, 0, 0, 0, true),
+            ("acks=1", false, 0, 15, 15, true),
+            ("acks=1, followers lag", false, 0, 15, 11, false),
+            ("acks=1, records are lost", false, 0, 11, 11, false),
+            ("gap", true, 16, 15, 15, true),
+            ("gap, followers lag", true, 16, 15, 11, false),
+            ("gap, records are lost", true, 16, 11, 11, false),
         ] {
             let mut rig = Rig::new();
             let key = rig.mirroring(10);
@@ -603,10 +601,22 @@ mod tests {
             rig.filled(key, FillAnswer::Written);
             rig.end_read(key, 11);
 
+            rig.queue(key, 15);
             let partition = rig.partition(key);
-            partition.queue.sent_at = Some(Instant::now() - Duration::from_millis(since_batch));
+            let span = partition.queue.next_span().unwrap();
+            let sent = match acks_all {
+                true => partition.machine.append_replicated(&span, 0),
+                false => partition.machine.append(&span, 0),
+            };
+            assert_eq!(sent.unwrap().acks_all, acks_all);
+            partition.queue.send();
+            let appended = Answer::Appended {
+                base_offset: 11,
+                repeated: false,
+            };
+            let _next = partition.machine.answered(11, appended);
             partition.logs.source_start = Some(source_start);
-            partition.push_hole(12, LeaderEpoch::NONE);
+            partition.push_hole(16, LeaderEpoch::NONE);
             let hole = partition.queue.next_hole().unwrap();
             rig.mirror.fill(key, hole);
             let machine = &mut rig.partition(key).machine;
@@ -616,7 +626,7 @@ mod tests {
                 high_watermark,
             });
             let _next = machine.filled(FillAnswer::Written);
-            assert_eq!(machine.acknowledged_end() == 12, is_filled, "{case}");
+            assert_eq!(machine.acknowledged_end() == 16, is_filled, "{case}");
         }
     }
 }

@@ -83,6 +83,9 @@ impl Mirror {
     fn take_recorded(&mut self, key: PartitionKey, value: PartitionValue) {
         if let Some(partition) = self.partitions.get_mut(&key) {
             partition.attempts = u32::try_from(value.retry_attempt).unwrap_or(0);
+            if let Some(divergence) = value.divergence.filter(|found| found.offset >= 0) {
+                partition.differs_from = Some(divergence.offset);
+            }
             partition.recorded.value = value;
         }
     }
@@ -204,7 +207,11 @@ impl Mirror {
         }
     }
 
+    /// Sends the waiting writes. Without the lease they wait on.
     pub(super) fn save_all(&mut self) {
+        if self.unsaved.is_empty() || !self.parts.group.lease().may_decide() {
+            return;
+        }
         let mut writes = Vec::new();
         let mut keys = Vec::new();
         for key in std::mem::take(&mut self.unsaved) {
@@ -217,7 +224,7 @@ impl Mirror {
             if partition.recorded.writing {
                 continue;
             }
-            if writes.len() >= WRITES_TOGETHER {
+            if writes.len() >= WRITES_TOGETHER || !self.ownership.holds(&partition.name) {
                 self.unsaved.insert(key);
                 continue;
             }

@@ -162,7 +162,7 @@ async fn write(
 
 /// The request leaves out fillers whose permit has ended.
 fn request(sent: &[Fillers]) -> WriteTxnMarkersRequest {
-    let permitted = sent.iter().filter(|one| one.permit.holds());
+    let permitted = sent.iter().filter(|one| one.permit.holds(&one.partition));
     let markers = permitted.flat_map(|one| {
         let marker = WritableTxnMarker {
             producer_id: one.producer_id,
@@ -222,16 +222,22 @@ mod tests {
 
     use super::*;
     use crate::kafka::group::GroupHandle;
-    use crate::mirror::permit::Permits;
+    use crate::mirror::permit::{Ownership, Permits};
     use crate::wire::api::txn_markers::{
         WritableTxnMarkerPartitionResult, WritableTxnMarkerResult, WritableTxnMarkerTopicResult,
     };
 
+    fn owner_of(index: i32) -> Ownership {
+        let (membership, group) = GroupHandle::alone(Duration::from_secs(3600));
+        let name = TopicPartition::new("t", index);
+        membership.send_modify(|now| Arc::make_mut(now).mirror.extend([name]));
+        Ownership::new(group)
+    }
+
     fn fillers(index: i32, count: i64) -> Fillers {
         static PERMITS: LazyLock<Permits> = LazyLock::new(Permits::default);
-        let (_, group) = GroupHandle::alone(Duration::from_secs(3600));
         Fillers {
-            permit: PERMITS.issue(group.lease()),
+            permit: PERMITS.issue(&owner_of(index)),
             key: 7,
             generation: 1,
             partition: TopicPartition::new("t", index),
@@ -297,9 +303,8 @@ mod tests {
 
     #[test]
     fn a_request_has_no_fillers_whose_permit_has_ended() {
-        let (_, group) = GroupHandle::alone(Duration::from_secs(3600));
         let outdated = Fillers {
-            permit: Permits::default().issue(group.lease()),
+            permit: Permits::default().issue(&owner_of(0)),
             ..fillers(0, 3)
         };
         assert_eq!(request(&[outdated, fillers(1, 2)]).markers.len(), 2);

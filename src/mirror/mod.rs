@@ -33,10 +33,13 @@ mod queue;
 mod reads;
 mod recorded;
 pub(crate) mod report;
+mod resting;
 #[cfg(test)]
 mod rig;
 mod seat;
+mod shortfall;
 mod source_leader;
+mod standstill;
 mod stopping;
 mod topics;
 mod transactions;
@@ -66,6 +69,7 @@ use self::events::Event;
 use self::markers::Markers;
 use self::pacing::Paced;
 use self::partition::{Partition, PartitionKey};
+use self::permit::Ownership;
 use self::reads::Reads;
 use self::seat::FetcherSeat;
 use self::source_leader::FetcherKey;
@@ -96,6 +100,9 @@ const STATES_PAUSE: Duration = Duration::from_millis(20);
 
 /// A partition that cannot append for this time frees the memory of its queue.
 const STALL: Duration = Duration::from_secs(1);
+
+/// An alarm that is later than this shows that the process has stood still.
+const FROZEN: Duration = Duration::from_secs(5);
 
 /// After a change of leaders, the old leader's answers are awaited for this time.
 const OLD_LEADER_GRACE: Duration = Duration::from_secs(2);
@@ -178,6 +185,7 @@ enum Alarm {
     States,
     Save(PartitionKey),
     Starts,
+    RestingEnds,
     Paced(Side),
 }
 
@@ -196,7 +204,7 @@ struct Mirror {
     reads: Reads,
     markers: Markers,
     /// Partitions that are being stopped, by source leader. These leaders are asked next where the logs end.
-    stop_asks: BTreeMap<BrokerId, Vec<(PartitionKey, u64, TopicPartition)>>,
+    stop_asks: BTreeMap<Option<BrokerId>, Vec<(PartitionKey, u64, TopicPartition)>>,
     to_compare: BTreeMap<FetcherKey, Comparisons>,
     fetchers: BTreeMap<FetcherKey, FetcherSeat>,
     next_fetch_lane: u16,
@@ -220,6 +228,7 @@ struct Mirror {
     unsaved: BTreeSet<PartitionKey>,
     states_version: watch::Receiver<u64>,
     membership: watch::Receiver<Arc<Membership>>,
+    ownership: Ownership,
     /// An alarm for the next look at the state topic is set.
     states_alarm: bool,
     states_pause: Duration,
@@ -241,6 +250,7 @@ impl Mirror {
             unsaved: BTreeSet::new(),
             states_version: parts.states.model().watch(),
             membership: parts.group.membership(),
+            ownership: Ownership::new(parts.group.clone()),
             states_alarm: false,
             states_pause: STATES_PAUSE,
             deletion: Deletion::default(),
@@ -276,6 +286,7 @@ impl Mirror {
                 Reverse((now, Alarm::Report)),
                 Reverse((now, Alarm::Expiration)),
                 Reverse((now, Alarm::Starts)),
+                Reverse((now, Alarm::RestingEnds)),
             ]),
             expiration: None,
             begun: now,
@@ -390,6 +401,12 @@ impl Mirror {
         self.alarms.push(Reverse((at, alarm)));
     }
 
+    /// True right after the process has stood still: an alarm is long overdue.
+    fn was_frozen(&self) -> bool {
+        let next = self.alarms.peek();
+        next.is_some_and(|Reverse((at, _))| at.elapsed() > FROZEN)
+    }
+
     fn ring(&mut self) {
         let now = Instant::now();
         while let Some(Reverse((at, alarm))) = self.alarms.peek().copied() {
@@ -432,6 +449,7 @@ impl Mirror {
                 Alarm::Append(lane) => {
                     self.eager_lanes.insert(lane);
                 }
+                Alarm::RestingEnds => self.ask_resting_ends(),
                 Alarm::Expiration => self.ask_expiration(),
                 Alarm::Paced(side) => self.go_on_paced(side),
                 // The next turn of the loop looks at the topics.

@@ -9,10 +9,11 @@ use tokio::time::Instant;
 use super::permit::Permits;
 use super::queue::Queue;
 use super::recorded::{Recorded, Wish};
+use super::shortfall::LeftBehind;
 use super::source_leader::SourceLeader;
 use crate::domain::append::{AppendConfig, AppendMachine};
 use crate::domain::lag::UpToDate;
-use crate::domain::partition::{Failure, Life, Logs, Trim, Undecided};
+use crate::domain::partition::{Failure, Life, Logs, Progress, Trim, Undecided};
 use crate::domain::read_only::LIFTING;
 use crate::domain::state::PartitionState;
 use crate::domain::status::{PartitionStatus, VerifiedStatus};
@@ -47,6 +48,8 @@ pub(super) struct Partition {
     pub(super) leader: Option<(BrokerId, LeaderEpoch)>,
     /// How often the lane to that leader had lost its connection when the machine last asked.
     pub(super) lane_losses: u64,
+    /// This process has filled a hole of the partition. The batch in front of each further hole waits for the followers.
+    pub(super) has_holes: bool,
     /// The source's leader.
     pub(super) source: SourceLeader,
     pub(super) queue: Queue,
@@ -59,6 +62,11 @@ pub(super) struct Partition {
     pub(super) source_heard_at: Instant,
     /// The last time at which the destination had everything that the source had decided.
     up_to_date: UpToDate<Instant>,
+    pub(super) motion: Progress<Instant>,
+    /// The first offset at which the destination differs from the source.
+    pub(super) differs_from: Option<i64>,
+    /// The records that the stop does not copy.
+    pub(super) left_behind: Option<LeftBehind>,
     /// Retries since the last successful append.
     pub(super) attempts: u32,
     pub(super) verification: Verification,
@@ -86,6 +94,7 @@ impl Partition {
             round: 0,
             leader: None,
             lane_losses: 0,
+            has_holes: false,
             source: SourceLeader::default(),
             queue: Queue::new(LeaderEpoch::NONE),
             refusal: None,
@@ -93,9 +102,23 @@ impl Partition {
             logs: Logs::default(),
             source_heard_at: Instant::now(),
             up_to_date: UpToDate::new(Instant::now()),
+            motion: Progress::new(Instant::now()),
+            differs_from: None,
+            left_behind: None,
             attempts: 0,
             verification: Verification::default(),
             metrics,
+        }
+    }
+
+    /// The partition without anything that this process knew about its state and its logs.
+    pub(super) fn anew(self) -> Self {
+        let ids = (self.source_topic_id, self.destination_topic_id);
+        let config = self.machine.config().clone();
+        Self {
+            up_to_date: self.up_to_date,
+            motion: self.motion,
+            ..Self::new(self.name, ids, config, self.metrics)
         }
     }
 
@@ -252,8 +275,18 @@ impl Partition {
         now.saturating_duration_since(self.up_to_date.at())
     }
 
+    /// The decided offsets of the source that the copy lacks. Offsets behind a difference are no copies.
+    pub(super) fn lag_records(&self) -> Option<i64> {
+        let mut logs = self.logs;
+        if let (Some(end), Some(offset)) = (&mut logs.destination_high_watermark, self.differs_from)
+        {
+            *end = offset.min(*end);
+        }
+        logs.lag()
+    }
+
     /// Why the partition is FAILED, or what it waits for.
-    fn reason(&self, now: Instant, source: &str) -> Option<String> {
+    pub(super) fn waits_for(&self, now: Instant, source: &str) -> Option<String> {
         if let Life::Failed(failure) = &self.life {
             return Some(failure.reason.clone());
         }
@@ -277,8 +310,7 @@ impl Partition {
                 return incomparable
                     .map(|why| why.reason.clone())
                     .or_else(|| self.waits_for_batch())
-                    .or_else(|| self.waits_for_transaction(source))
-                    .or_else(|| self.recorded.value.doubts.words());
+                    .or_else(|| self.waits_for_transaction(source));
             }
         };
         Some(waits.to_owned())
@@ -290,7 +322,9 @@ impl Partition {
         let (state, failure, logs) = (self.state(), self.life.failure(), &self.logs);
         PartitionStatus {
             state,
-            reason: self.reason(now, source),
+            reason: self
+                .waits_for(now, source)
+                .or_else(|| self.recorded.value.doubts.words()),
             retry_attempt: self.attempts,
             next_retry_seconds: failure.and_then(Failure::retry_at).map(seconds_to),
             permanent: match failure {
@@ -304,7 +338,7 @@ impl Partition {
                 .destination_high_watermark
                 .map(|replicated| replicated.max(self.machine.acknowledged_end())),
             destination_high_watermark: logs.destination_high_watermark,
-            lag_records: logs.lag(),
+            lag_records: self.lag_records(),
             undecided_records: logs.undecided(),
             open_transaction: self.life.held_back_by().cloned(),
             verified: self.verification.status(self.destination_topic_id, now),

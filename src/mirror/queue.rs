@@ -118,8 +118,6 @@ pub(super) struct Queue {
     /// Batches that were sent and not answered. They count for the metrics and for the memory.
     in_flight: VecDeque<Queued>,
     flow: Flow,
-    /// When the last batch was sent.
-    pub(super) sent_at: Option<Instant>,
     /// The next offset to fetch.
     pub(super) reading: Reading,
     /// The source's epoch of the batch before the append machine's cursor.
@@ -139,7 +137,6 @@ impl Queue {
             peak_bytes: 0,
             in_flight: VecDeque::new(),
             flow: Flow::Free,
-            sent_at: None,
             reading: Reading::at(0, LeaderEpoch::NONE),
             cursor_epoch,
             left_out: Vec::new(),
@@ -195,6 +192,11 @@ impl Queue {
             Some(Next::Hole(hole)) => Some(*hole),
             Some(Next::Batch(_)) | None => None,
         }
+    }
+
+    /// True if the second entry is a hole.
+    pub(super) fn hole_follows(&self) -> bool {
+        matches!(self.entries.get(1), Some(Next::Hole(_)))
     }
 
     /// True if the queue was dropped to free its memory, and the appends do not go on yet.
@@ -258,8 +260,7 @@ impl Queue {
     }
 
     /// Moves the first batch to the batches in flight.
-    pub(super) fn send(&mut self, now: Instant) {
-        self.sent_at = Some(now);
+    pub(super) fn send(&mut self) {
         self.flow = Flow::Free;
         if let Some(Next::Batch(queued)) = self.pop() {
             self.cursor_epoch = queued.batch.header.partition_leader_epoch;

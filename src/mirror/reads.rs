@@ -1,10 +1,11 @@
 //! Asks destination leaders for the ends of their logs and for our producers. There is one request for each broker, so that a thousand
 //! partitions cost a few requests. Must not decide what the answers mean.
 
+use std::pin::pin;
 use std::time::Duration;
 
 use futures::FutureExt;
-use futures::future::BoxFuture;
+use futures::future::{BoxFuture, Either, select};
 use rustc_hash::FxHashMap;
 
 use super::Event;
@@ -253,8 +254,56 @@ pub(super) enum NoEnds {
     Silent,
 }
 
-/// The ends of the source logs of partitions that are being stopped.
+/// The ends of the source logs of partitions that are being stopped. If their leader gives none and the whole source `is_silent`, any broker
+/// may show that the source lives.
 pub(super) async fn stop_ends(
+    (cluster, contact): (&Cluster, &Contact),
+    leader: Option<BrokerId>,
+    wanted: Vec<(PartitionKey, u64, TopicPartition)>,
+    is_silent: bool,
+    patience: Duration,
+) -> Vec<(PartitionKey, u64, Result<SourceEnds, NoEnds>)> {
+    let life = async {
+        match is_silent {
+            true => reach_anybody(cluster, contact, patience).await,
+            false => NoEnds::Silent,
+        }
+    };
+    let Some(leader) = leader else {
+        let fault = life.await;
+        let failed = |(key, generation, _)| (key, generation, Err(fault));
+        return wanted.into_iter().map(failed).collect();
+    };
+    let ends = source_ends(cluster, leader, wanted, patience);
+    match select(pin!(ends), pin!(life)).await {
+        Either::Left((ends, life)) => {
+            if ends.iter().all(|(_, _, ends)| ends.is_err()) {
+                life.await;
+            }
+            ends
+        }
+        Either::Right((_, ends)) => ends.await,
+    }
+}
+
+/// Tells `contact` if any broker accepts a new connection. An older connection may hang although its broker is back. Returns
+/// [`NoEnds::Refused`] if the brokers refuse connections.
+async fn reach_anybody(cluster: &Cluster, contact: &Contact, patience: Duration) -> NoEnds {
+    match tokio::time::timeout(patience, cluster.any(Lane::Probe)).await {
+        Ok(Ok(connection)) => {
+            contact.answered();
+            connection.close();
+            NoEnds::Silent
+        }
+        Ok(Err(ConnectError::Nobody {
+            last: Some(last), ..
+        })) if matches!(*last, ConnectError::Tcp { .. }) => NoEnds::Refused,
+        Ok(Err(_)) | Err(_) => NoEnds::Silent,
+    }
+}
+
+/// The ends of the source logs that `broker` leads.
+pub(super) async fn source_ends(
     cluster: &Cluster,
     broker: BrokerId,
     wanted: Vec<(PartitionKey, u64, TopicPartition)>,

@@ -2,6 +2,7 @@
 //! stopped.
 
 use std::ops::Range;
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::FutureExt;
@@ -11,58 +12,50 @@ use tracing::{info, warn};
 use super::partition::{Partition, PartitionKey};
 use super::reads::NoEnds;
 use super::recorded::to;
+use super::shortfall::{LeftBehind, Shortfall, UNKNOWN};
 use super::undecided::undecided;
 use super::{Event, Mirror, reads};
 use crate::domain::append::{AppendMachine, Comparison};
 use crate::domain::desired::{Sight, sight};
-use crate::domain::partition::{Goal, SourceEnds, Stop, StopScene, Task, Undecided};
+use crate::domain::partition::{Goal, Life, SourceEnds, Stop, StopScene, Task, Undecided};
 use crate::domain::shard::PartitionWrite;
 use crate::domain::silence::{self, Silence};
 use crate::domain::state::PartitionState;
 use crate::domain::state_log::LastMirrorEpochsValue;
-use crate::kafka::contact::Contact;
 
 /// The time limit of the question where the source's log ends. The question is repeated.
 const ENDS_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// True if a stop goes on without the source after a question about `partition` has got no answer.
-fn is_gone(partition: &Partition, source: &Contact, fault: NoEnds, long_poll: Duration) -> bool {
-    let heard = partition.source_heard_at.elapsed();
-    let contact = source.view();
-    let silence = Silence {
-        refused: fault == NoEnds::Refused,
-        partition: heard,
-        cluster: contact
-            .since_last_answer
-            .or_else(|| contact.error.is_some().then_some(heard)),
-        long_poll,
-    };
-    silence.is_gone()
-}
-
-fn warn_of_silence(mirror: &str, partition: &Partition) {
-    warn!(
-        %mirror, topic = %partition.name.topic, partition = partition.name.partition,
-        mirrored_end_offset = partition.machine.acknowledged_end(),
-        source_high_watermark = partition.logs.source_ends.map(|ends| ends.high_watermark),
-        "stopping while the source does not answer; the copy may lack the last records"
-    );
-}
-
 impl Mirror {
-    fn source_is_dead(&self) -> bool {
+    /// The time since any broker of the source answered, or since the mirror began.
+    fn source_silent_for(&self) -> Duration {
         let contact = self.parts.source_contact.view();
+        let since_last_answer = contact.since_last_answer;
+        since_last_answer.unwrap_or_else(|| self.begun.elapsed())
+    }
+
+    fn source_is_dead(&self) -> bool {
+        let has_failed = self.parts.source_contact.view().error.is_some();
         let long_poll = self.parts.config.fetch.max_wait;
-        silence::is_known_dead(
-            contact.error.is_some(),
-            contact.since_last_answer,
-            long_poll,
-        )
+        silence::is_known_dead(has_failed, Some(self.source_silent_for()), long_poll)
+    }
+
+    /// True if a stop goes on without the source after a question about `partition` has got no answer.
+    fn is_gone(&self, partition: &Partition, fault: NoEnds) -> bool {
+        let silence = Silence {
+            refused: fault == NoEnds::Refused,
+            partition: partition.source_heard_at.elapsed(),
+            cluster: Some(self.source_silent_for()),
+            long_poll: self.parts.config.fetch.max_wait,
+        };
+        match self.source_is_dead() {
+            true => silence.is_still_gone(),
+            false => silence.is_gone(),
+        }
     }
 
     /// Begins a stop, or goes on with it. STOPPING is in the state topic. This owner or an earlier one wrote it.
     pub(super) fn stop(&mut self, key: PartitionKey) {
-        let alive = !self.source_is_dead();
         let Some(partition) = self.partitions.get_mut(&key) else {
             return;
         };
@@ -72,19 +65,23 @@ impl Mirror {
         let before = partition.recorded.value.previous_state;
         let is_aligned =
             partition.machine.is_positioned() && self.topics.is_held(&partition.name.topic);
+        let shortfall = match (partition.life.failure(), before) {
+            (Some(failure), _) => {
+                Shortfall::Obstacle(format!("the partition was FAILED: {}", failure.reason))
+            }
+            (None, PartitionState::LogTruncation) => Shortfall::NeverMirroring,
+            (None, _) => Shortfall::Obstacle(format!("the partition was {before}")),
+        };
+        // STOPPING has replaced the record of an earlier owner's failure, which may have been a difference.
+        let is_countable = before != PartitionState::Failed
+            || partition.life != Life::Unknown
+            || partition.differs_from.is_some();
+        // Only a question during the stop shows that the source is gone.
         partition.life = partition
             .life
-            .stopping(before, is_aligned, alive, Instant::now());
+            .stopping(before, is_aligned, true, Instant::now());
         let copies = partition.life.copies();
-        if alive && !copies && before == PartitionState::LogTruncation {
-            warn!(
-                mirror = %self.name, topic = %partition.name.topic, partition = partition.name.partition,
-                "stopping before the partition was MIRRORING; the copy may lack records of the source"
-            );
-        }
-        if !alive && partition.machine.is_positioned() {
-            warn_of_silence(&self.name, partition);
-        }
+        partition.left_behind = (!copies).then(|| LeftBehind::new(shortfall));
         if copies {
             partition.source_heard_at = Instant::now();
             if partition.machine.is_idle() {
@@ -96,6 +93,9 @@ impl Mirror {
             }
         } else {
             partition.stand_still();
+            if is_countable {
+                self.count_missing(key);
+            }
         }
         self.go_on(key);
     }
@@ -120,15 +120,17 @@ impl Mirror {
                 Task::GiveUp => {
                     let limit = silence::RECORDS;
                     let reason = format!("the source answers, but sent no record for {limit:?}");
-                    self.stop_without_the_rest(key, &reason);
+                    self.stop_without_the_rest(key, reason);
                 }
                 Task::LookAnew => self.look_anew(key),
                 Task::Fence => {
+                    partition.warn_of_missing(&self.name, scene.copied);
                     partition.drop_queue();
                     let effect = partition.machine.fence();
                     self.effects.push_back((key, partition.generation, effect));
                 }
                 Task::Report { end, fenced } => {
+                    partition.warn_of_missing(&self.name, end);
                     info!(
                         mirror = %self.name, topic = %partition.name.topic, partition = partition.name.partition,
                         end_offset = end, fenced, "stopped"
@@ -162,9 +164,9 @@ impl Mirror {
             is_positioned: partition.machine.is_positioned(),
             is_silent: partition.is_silent(),
             lacks_records: partition.lacks_records() && !self.is_in_backlog(key),
-            source_is_silent: now.saturating_duration_since(partition.source_heard_at) > long_poll,
+            source_is_silent: partition.is_unheard(now, long_poll) || self.source_is_dead(),
             high_watermark: partition.logs.destination_high_watermark,
-            may_decide: self.parts.group.lease().may_decide(),
+            may_decide: self.ownership.holds(&partition.name),
             is_same_topic: sight(partition.destination_topic_id, Some(found), 0) == Sight::Same,
             may_write: recorded.value.state == PartitionState::Stopping && recorded.is_settled(),
         })
@@ -175,24 +177,32 @@ impl Mirror {
         let Some(partition) = self.partitions.get(&key) else {
             return;
         };
-        let (generation, name) = (partition.generation, partition.name.clone());
-        match self.parts.source.leader(&name) {
-            Some((leader, _)) => {
-                let asked = (key, generation, name);
-                self.stop_asks.entry(leader).or_default().push(asked);
-            }
-            None => self.stop_target(key, generation, Err(NoEnds::Silent)),
+        let leader = self.parts.source.leader(&partition.name);
+        let asked = self.stop_asks.entry(leader.map(|(broker, _)| broker));
+        asked
+            .or_default()
+            .push((key, partition.generation, partition.name.clone()));
+    }
+
+    /// Asks the source how many offsets a stop leaves behind. The stop does not wait for the answer.
+    fn count_missing(&mut self, key: PartitionKey) {
+        let partition = self.partitions.get(&key);
+        if partition.is_some_and(|partition| self.has_same_topics(partition)) {
+            self.ask_source(key);
         }
     }
 
     /// Asks the source where the logs of stopping partitions end, for all partitions of a source broker together.
     pub(super) fn ask_stop_ends(&mut self) {
-        for (broker, wanted) in std::mem::take(&mut self.stop_asks) {
+        for (leader, wanted) in std::mem::take(&mut self.stop_asks) {
             let cluster = self.parts.source.clone();
+            let contact = Arc::clone(&self.parts.source_contact);
+            let is_silent = self.source_silent_for() > self.parts.config.fetch.max_wait;
             self.asked.push(
                 async move {
-                    let found = reads::stop_ends(&cluster, broker, wanted, ENDS_TIMEOUT).await;
-                    Event::StopEnds(found)
+                    let source = (&cluster, &*contact);
+                    let found = reads::stop_ends(source, leader, wanted, is_silent, ENDS_TIMEOUT);
+                    Event::StopEnds(found.await)
                 }
                 .boxed(),
             );
@@ -206,16 +216,18 @@ impl Mirror {
         generation: u64,
         ends: Result<SourceEnds, NoEnds>,
     ) {
-        let long_poll = self.parts.config.fetch.max_wait;
-        let Some(partition) = self
-            .partitions
-            .get_mut(&key)
-            .filter(|partition| partition.generation == generation)
-        else {
+        let was_frozen = self.was_frozen();
+        let asked = self.partitions.get(&key).zip(ends.err());
+        let is_gone = asked.is_some_and(|(partition, fault)| self.is_gone(partition, fault));
+        let Some(partition) = self.partitions.get_mut(&key) else {
             return;
         };
-        let gone = |fault| is_gone(partition, &self.parts.source_contact, fault, long_poll);
-        let is_gone = ends.err().is_some_and(gone);
+        if let (Some(left), Ok(ends)) = (&mut partition.left_behind, ends) {
+            left.source_end = Some(ends.high_watermark);
+        }
+        if partition.generation != generation {
+            return;
+        }
         let Some(stop) = partition.life.stop_mut().filter(|stop| stop.copies()) else {
             return;
         };
@@ -225,10 +237,12 @@ impl Mirror {
                 stop.source_answered(ends, partition.machine.is_positioned(), Instant::now());
                 self.go_on(key);
             }
-            Err(_) if is_gone => {
-                warn_of_silence(&self.name, partition);
-                self.drain(key);
+            // The question has timed out while the process stood still, so it says nothing about the source.
+            Err(_) if was_frozen => {
+                partition.source_heard_at = Instant::now();
+                stop.source_was_silent(Instant::now());
             }
+            Err(_) if is_gone => self.give_up_the_rest(key, Shortfall::SourceGone),
             // The partition may have another leader.
             Err(_) => {
                 stop.source_was_silent(Instant::now());
@@ -282,17 +296,14 @@ impl Mirror {
                 stop.source_was_silent(Instant::now());
                 return;
             }
-            warn!(
-                mirror = %self.name, topic = %name.topic, partition = name.partition, mirrored_end_offset = copied,
-                "stopping without the records from the last stable offset on; truemirror could not read them at the source"
-            );
-            return self.drain(key);
+            return self.give_up_the_rest(key, Shortfall::Undecided);
         };
         let open = found.open();
         if !open.is_empty() {
             warn!(
                 mirror = %self.name, topic = %name.topic, partition = name.partition, producer_ids = ?open,
                 from_offset = copied, to_offset = found.end_offset.saturating_sub(1),
+                mirrored_end_offset = found.end_offset, missing_offsets = %UNKNOWN,
                 "stopping while transactions are open at the source; truemirror treats them as aborted and does not copy their records"
             );
         }
@@ -303,21 +314,18 @@ impl Mirror {
     }
 
     /// Goes on with a stop without the last records, because something keeps them from being copied.
-    pub(super) fn stop_without_the_rest(&mut self, key: PartitionKey, reason: &str) {
-        let Some(partition) = self.partitions.get_mut(&key) else {
-            return;
-        };
-        warn!(
-            mirror = %self.name, topic = %partition.name.topic, partition = partition.name.partition,
-            mirrored_end_offset = partition.machine.acknowledged_end(), %reason, "stopping without the last records"
-        );
-        let config = partition.machine.config().clone();
-        partition.renew(config);
-        self.drain(key);
+    pub(super) fn stop_without_the_rest(&mut self, key: PartitionKey, reason: String) {
+        if let Some(partition) = self.partitions.get_mut(&key) {
+            let config = partition.machine.config().clone();
+            partition.renew(config);
+            self.count_missing(key);
+            self.give_up_the_rest(key, Shortfall::Obstacle(reason));
+        }
     }
 
-    fn drain(&mut self, key: PartitionKey) {
+    fn give_up_the_rest(&mut self, key: PartitionKey, cause: Shortfall) {
         if let Some(partition) = self.partitions.get_mut(&key) {
+            partition.left_behind = Some(LeftBehind::new(cause));
             if let Some(stop) = partition.life.stop_mut() {
                 *stop = Stop::Drain;
             }
@@ -356,13 +364,13 @@ impl Mirror {
 mod tests {
     use super::*;
     use crate::domain::append::{DRAIN, FillAnswer};
-    use crate::domain::partition::{After, Cause, Life, Trim};
+    use crate::domain::partition::{After, Cause, Trim};
     use crate::domain::shard::Refusal;
     use crate::domain::state::DesiredState;
     use crate::domain::state_log::PartitionValue;
     use crate::domain::types::TopicId;
-    use crate::kafka::cluster::Metadata;
-    use crate::kafka::group::GroupHandle;
+    use crate::kafka::cluster::{Metadata, Side};
+    use crate::kafka::contact::Contact;
     use crate::mirror::recorded::Wish;
     use crate::mirror::rig::Rig;
 
@@ -486,19 +494,42 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_failed_request_makes_a_stop_skip_the_last_records_only_if_the_source_is_silent_too()
-    {
-        for (silent_for, copies) in [(200, true), (1_100, false)] {
+    async fn a_source_that_was_dead_is_asked_once_more_before_a_stop_gives_up_its_records() {
+        // Whether the source has ever answered this process, its silence in seconds, its answer now, and whether the stop gives up.
+        for (has_answered, silent_for, answer, gives_up) in [
+            (false, 0, Ok(50), false),
+            (false, 30, Ok(50), false),
+            (true, 30, Ok(50), false),
+            (false, 0, Err(NoEnds::Refused), false),
+            (false, 2, Err(NoEnds::Refused), true),
+            (true, 2, Err(NoEnds::Refused), true),
+            (true, 2, Err(NoEnds::Silent), false),
+            (true, 30, Err(NoEnds::Silent), true),
+        ] {
             let mut rig = Rig::new();
             let key = rig.mirroring(10);
-            rig.mirror.parts.source_contact.answered();
-            rig.pass_at_once(Duration::from_millis(silent_for));
+            if !has_answered {
+                rig.mirror.parts.source_contact = Arc::new(Contact::new("m", Side::Source));
+            }
+            rig.pass(Duration::from_secs(silent_for));
             let lost = std::io::Error::other("connection lost");
             rig.mirror.parts.source_contact.failed(&lost);
             rig.mirror
                 .saved(key, to(PartitionState::Stopping), Ok(Ok(2)));
-            assert_eq!(rig.stop(key).copies(), copies, "{silent_for} ms");
+            assert!(matches!(rig.stop(key), Stop::CatchUp(last) if last.is_asked()));
+            rig.source_ends(key, answer);
+            let case = format!("{has_answered} {silent_for} {answer:?}");
+            assert_eq!(rig.is_fencing(key), gives_up, "{case}");
         }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_question_that_timed_out_while_the_process_was_frozen_does_not_end_the_copy() {
+        let (mut rig, key) = stopped_at_50();
+        rig.pass(Duration::from_secs(1));
+        tokio::time::advance(LONG).await;
+        rig.source_ends(key, Err(NoEnds::Silent));
+        assert_eq!(rig.goal(key), Some(50));
     }
 
     #[tokio::test(start_paused = true)]
@@ -548,8 +579,9 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_fence_waits_for_the_right_to_write_it() {
         for failed in [false, true] {
-            let mut rig = Rig::with_session(Duration::ZERO);
+            let mut rig = Rig::new();
             let key = rig.mirroring(10);
+            rig.mirror.parts.group.set_contact(false);
             if failed {
                 let reason = "refused".to_owned();
                 rig.mirror.fail(key, "refused", reason, Cause::Passing);
@@ -557,7 +589,7 @@ mod tests {
             rig.partition(key).life = stopping(Stop::Drain);
             rig.pass(LONG);
             assert_eq!(*rig.stop(key), Stop::Drain);
-            (_, rig.mirror.parts.group) = GroupHandle::alone(LONG);
+            rig.mirror.parts.group.set_contact(true);
             rig.pass(Duration::from_secs(1));
             assert!(rig.is_fencing(key));
         }

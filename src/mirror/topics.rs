@@ -26,6 +26,9 @@ impl Mirror {
         let set = Arc::clone(&self.parts.topics.borrow_and_update());
         self.topics = Arc::clone(&set);
         let ours = Arc::clone(&self.membership.borrow_and_update());
+        if self.ownership.renew(&ours) {
+            self.begin_again();
+        }
         let wanted: BTreeSet<TopicPartition> = set
             .topics
             .iter()
@@ -58,6 +61,18 @@ impl Mirror {
         }
         self.follow_destination_leaders();
         self.look_at_states();
+    }
+
+    /// Begins all partitions as a new owner does, because another process may have copied, trimmed or stopped them. The new keys drop all
+    /// answers to earlier requests, and all states that are not written yet.
+    fn begin_again(&mut self) {
+        for key in self.keys.values_mut() {
+            if let Some(partition) = self.partitions.swap_remove(key) {
+                *key = self.next_key;
+                self.next_key = self.next_key.saturating_add(1);
+                self.partitions.insert(*key, partition.anew());
+            }
+        }
     }
 
     fn take_partition(&mut self, name: TopicPartition, entry: &TopicEntry) {
@@ -205,9 +220,12 @@ impl Mirror {
         let Some(partition) = self.partitions.get_mut(&key) else {
             return;
         };
+        if let Cause::Diverged { offset } = cause {
+            partition.differs_from = Some(offset);
+        }
         match &partition.life {
             Life::Stopping { stop, .. } if stop.is_last() => return,
-            Life::Stopping { .. } => return self.stop_without_the_rest(key, &reason),
+            Life::Stopping { .. } => return self.stop_without_the_rest(key, reason),
             // The next owner, or the next topic, shows whether the failure is still there.
             Life::Draining {
                 after: After::Leave | After::StandAside,

@@ -190,15 +190,52 @@ impl Mirror {
         }
     }
 
-    /// Takes the start of the destination's log. If the source still has copied records below it, another program has removed them from the
-    /// copy.
+    /// Takes the start of the destination's log. If it is above the last known start of the source, reads the source's start again.
     pub(super) fn take_start(&mut self, key: PartitionKey, generation: u64, start: i64) {
+        let Some(partition) = self.partitions.get(&key) else {
+            return;
+        };
+        if !partition.logs.seems_cut(start) {
+            return self.compare_starts(key, generation, start, partition.logs.source_start);
+        }
+        let Some(fetcher) = partition.source.fetcher else {
+            return;
+        };
+        let (cluster, timeout) = (self.parts.source.clone(), self.parts.request_timeout);
+        let name = partition.name.clone();
+        let read = async move {
+            let ends = reads::locate(&cluster, fetcher.source, name, timeout).await;
+            Event::StartsCompared {
+                key,
+                generation,
+                destination_start: start,
+                source_start: ends.map(|(start, _)| start),
+            }
+        };
+        self.asked.push(read.boxed());
+    }
+
+    /// If the source still has copied records below the destination's `start`, another program has removed them from the copy.
+    pub(super) fn compare_starts(
+        &mut self,
+        key: PartitionKey,
+        generation: u64,
+        start: i64,
+        source_start: Option<i64>,
+    ) {
         let partition = self.partitions.get_mut(&key);
         let Some(partition) =
             partition.filter(|one| one.generation == generation && one.is_copied())
         else {
             return;
         };
+        // The next look at the starts asks again.
+        if source_start.is_none() || !self.ownership.holds(&partition.name) {
+            return;
+        }
+        // Only a fetch may raise the start beyond the copy's: the destination's records are deleted up to it.
+        let needed = source_start.min(Some(start));
+        partition.logs.source_start = partition.logs.source_start.max(needed);
         if let Err(missing) = partition.logs.found_start(start) {
             let cause = Cause::of_difference(missing.diverged_at());
             self.fail(key, "diverged", missing.to_string(), cause);
@@ -290,15 +327,18 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn records_that_others_removed_from_the_copy_are_missed() {
-        for (source_start, removed_by_us, start, is_missed) in [
-            (0, 0, 0, false),
-            (0, 0, 5, true),
-            (0, 0, 10, true),
+        for (source_start, read_again, removed_by_us, start, is_missed) in [
+            (0, Some(0), 0, 0, false),
+            (0, Some(0), 0, 5, true),
+            (0, Some(0), 0, 10, true),
             // Removed there as well.
-            (5, 0, 5, false),
+            (5, Some(5), 0, 5, false),
+            // The last fetch is older than the removal.
+            (0, Some(5), 0, 5, false),
+            (0, None, 0, 5, false),
             // A new leader of the source shows what the one before had removed.
-            (3, 5, 5, false),
-            (3, 5, 6, true),
+            (3, Some(3), 5, 5, false),
+            (3, Some(3), 5, 6, true),
         ] {
             let mut rig = Rig::new();
             let key = rig.mirroring(10);
@@ -307,6 +347,13 @@ mod tests {
             partition.logs.removed_below = Some(removed_by_us);
             let generation = partition.generation;
             rig.hear(Event::Starts(vec![((key, generation), start)]));
+            assert!(rig.partition(key).life.failure().is_none());
+            rig.hear(Event::StartsCompared {
+                key,
+                generation,
+                destination_start: start,
+                source_start: read_again,
+            });
             let partition = rig.partition(key);
             let failure = partition.life.failure();
             let reason = failure

@@ -3,8 +3,8 @@
 //! Control batches have no sequence, so the broker cannot refuse a late or repeated one. That is why only the owner of a partition fills,
 //! no other request of the partition is in flight meanwhile, and the result is read from the log.
 //!
-//! With acks=1 a leader can lose acknowledged records, and fillers would take their offsets. So fillers follow a batch at once, before its
-//! broker can be deposed and elected again, or they wait until the log is replicated.
+//! With acks=1 a leader can lose acknowledged records, and fillers would take their offsets. So fillers wait until the log in front of
+//! them is replicated. The answer to a batch with acks=all proves this, or the high watermark does.
 
 use std::time::Duration;
 
@@ -34,12 +34,13 @@ pub(super) enum FillStep {
 
 impl AppendMachine {
     /// Fills the hole from the cursor up to `hole_end` with control batches. Only the owner of a partition may call this. Returns `None` if
-    /// a batch is in flight, or the machine is not ready. Behind a fence, the machine reads the log first only if it `must_check`.
+    /// a batch is in flight, or the machine is not ready. Behind a fence, the machine reads the log first only if it `must_check`, or if
+    /// the last batch may not be replicated.
     pub fn fill(&mut self, hole_end: i64, must_check: bool) -> Effect {
         if self.phase != Phase::Ready || !self.in_flight.is_empty() || hole_end <= self.cursor {
             return Effect::None;
         }
-        if self.fenced && !must_check {
+        if self.fenced && !must_check && self.replicated_end >= self.cursor {
             return self.send_fillers(hole_end);
         }
         self.phase = Phase::Filling {
@@ -84,7 +85,8 @@ impl AppendMachine {
                     self.filler_count(hole_end)
                 };
                 if sent == 1 && !fence {
-                    return self.filled_up_to(self.cursor.saturating_add(1), hole_end, ends);
+                    self.replicated_end = self.cursor.saturating_add(1);
+                    return self.filled_up_to(self.replicated_end, hole_end, ends);
                 }
                 self.phase = Phase::Filling {
                     hole_end,
@@ -189,7 +191,10 @@ impl AppendMachine {
             {
                 self.doubt_fill()
             }
+            // A success can hide that some fillers are not replicated. No sequence would show their loss.
+            FillStep::Counting { .. } if end.high_watermark < found => self.doubt_fill(),
             FillStep::Counting { fence, .. } => {
+                self.replicated_end = found;
                 if fence {
                     self.epoch = ProducerEpoch(self.epoch.0.saturating_add(1));
                     self.next_sequence = Sequence(0);

@@ -32,6 +32,8 @@
 //!   goes alone, as after "unknown producer". This happens with old records, and after a long pause.
 //! - Control batches (fillers) have no sequence. So nothing else is in flight during a filler request, and the first filler after a doubt
 //!   goes alone with the next producer epoch, which fences everything earlier.
+//! - Fillers are sent only when all offsets in front of them are replicated. With acks=1 a leader can lose acknowledged records and lead
+//!   again, and a filler that has waited meanwhile would take their offsets.
 //! - Only the log end tells how many fillers were applied: the broker gives one result for several, which can hide a refusal. A single
 //!   filler behind the fence is the exception. Its success means that it is replicated, and no second one was sent.
 //! - After a doubt, nothing is sent until the high watermark has reached the log end. Records below it can no longer be lost.
@@ -92,6 +94,7 @@ enum Phase {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct InFlight {
     span: Span,
+    acks_all: bool,
     acknowledged: bool,
 }
 
@@ -120,6 +123,8 @@ pub struct AppendMachine {
     fenced: bool,
     cursor: i64,
     acknowledged_end: i64,
+    /// No election can remove the offsets below it.
+    replicated_end: i64,
     in_flight: VecDeque<InFlight>,
     /// The number of waits so far.
     waits: u64,
@@ -146,6 +151,7 @@ impl AppendMachine {
             fenced: false,
             cursor: 0,
             acknowledged_end: 0,
+            replicated_end: 0,
             in_flight: VecDeque::new(),
             waits: 0,
             refused: None,
@@ -266,9 +272,22 @@ impl AppendMachine {
         self.cursor = batch.end_offset;
         self.in_flight.push_back(InFlight {
             span: *batch,
+            acks_all: send.acks_all,
             acknowledged: false,
         });
         Ok(send)
+    }
+
+    /// As [`AppendMachine::append`], but the batch is sent with acks=all. A hole behind it then needs no check of the log.
+    pub(crate) fn append_replicated(&mut self, batch: &Span, now_ms: i64) -> Result<Send, Effect> {
+        let send = self.append(batch, now_ms)?;
+        if let Some(sent) = self.in_flight.back_mut() {
+            sent.acks_all = true;
+        }
+        Ok(Send {
+            acks_all: true,
+            ..send
+        })
     }
 
     /// The answer to the batch that began at `first_offset`.
@@ -482,6 +501,7 @@ impl AppendMachine {
                 self.fenced = false;
                 self.cursor = end;
                 self.acknowledged_end = end;
+                self.replicated_end = end;
                 self.phase = Phase::Ready;
                 Effect::Ready { cursor: end }
             }
@@ -503,6 +523,9 @@ impl AppendMachine {
         let before = self.acknowledged_end;
         while let Some(first) = self.in_flight.front().filter(|sent| sent.acknowledged) {
             self.acknowledged_end = first.span.end_offset;
+            if first.acks_all {
+                self.replicated_end = first.span.end_offset;
+            }
             self.in_flight.pop_front();
         }
         if self.phase == Phase::Answers {

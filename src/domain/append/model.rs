@@ -2,7 +2,7 @@
 //! unless the partition is FAILED. Must not know anything that a real broker would not tell.
 //!
 //! The model has the window of five batches for each producer, unknown and expired producers, epochs, control batches without sequence,
-//! transient refusals, elections that lose the tail above the high watermark, lost connections, killed processes whose requests arrive
+//! transient refusals, elections that lose the tail above the high watermark, also unnoticed by the writer, lost connections, killed processes whose requests arrive
 //! late, two writers at once, and a foreign writer. Writers join and cut the source's batches as it comes.
 
 #![cfg(test)]
@@ -18,7 +18,7 @@ const OURS: ProducerId = ProducerId(1 << 62);
 const FOREIGN: ProducerId = ProducerId(-1);
 const NOW: i64 = 1_700_000_000_000;
 const DAY_MS: i64 = 86_400_000;
-/// Ten kinds of weather make 100,000 schedules.
+/// Eleven kinds of weather make 110,000 schedules.
 const SCHEDULES_EACH: u64 = 10_000;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -112,6 +112,8 @@ struct Weather {
     late: bool,
     /// ... also after an election.
     late_after_election: bool,
+    /// A leader is deposed and elected again. Its connections stay open, and their requests wait meanwhile.
+    returning_leaders: bool,
 }
 
 struct World {
@@ -430,11 +432,31 @@ impl World {
                 Self::remember(&mut self.producers, batch);
             }
         }
+        if self.weather.returning_leaders && self.dice.chance(70) {
+            return self.refuse_replicating();
+        }
         for at in 0..self.connections.len() {
             self.connections[at]
                 .requests
                 .retain(|r| !matches!(r, Request::Replicating { .. }));
             self.lose_connection(at, self.weather.late_after_election);
+        }
+    }
+
+    /// A deposed leader answers the requests that wait for its followers with NOT_LEADER_OR_FOLLOWER.
+    fn refuse_replicating(&mut self) {
+        for request in self
+            .connections
+            .iter_mut()
+            .flat_map(|one| &mut one.requests)
+        {
+            if let Request::Replicating { until, answer } = request {
+                *until = 0;
+                match answer {
+                    Response::Produce(_, answer) => *answer = Answer::Transient(6),
+                    Response::Fillers(answer) => *answer = FillAnswer::Error(6),
+                }
+            }
         }
     }
 
@@ -610,7 +632,14 @@ impl World {
         if !self.writers[writer].machine.admits(&span, now) {
             return;
         }
-        match self.writers[writer].machine.append(&span, now) {
+        // The driver does not always know that a hole follows.
+        let ends_at_hole = self.expected(span.end_offset) == Some(Content::Filler);
+        let machine = &mut self.writers[writer].machine;
+        let appended = match ends_at_hole && self.dice.chance(50) {
+            true => machine.append_replicated(&span, now),
+            false => machine.append(&span, now),
+        };
+        match appended {
             Ok(send) => {
                 let at = self.writers[writer].connection;
                 self.connections[at]
@@ -831,6 +860,7 @@ const CALM: Weather = Weather {
     poison: false,
     late: true,
     late_after_election: true,
+    returning_leaders: false,
 };
 
 /// Nothing of a dead connection is handled after the drain.
@@ -895,6 +925,18 @@ fn holes() {
         "holes",
         Weather {
             holes: true,
+            ..PUNCTUAL
+        },
+    );
+}
+
+#[test]
+fn holes_and_leaders_that_return() {
+    schedules(
+        "holes and leaders that return",
+        Weather {
+            holes: true,
+            returning_leaders: true,
             ..PUNCTUAL
         },
     );

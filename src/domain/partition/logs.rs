@@ -51,6 +51,12 @@ impl Logs {
         self.removed_below = self.removed_below.max(Some(start));
     }
 
+    /// True if [`Logs::found_start`] would fail. The source's start may have risen since its last answer, so it must be read again first.
+    pub(crate) fn seems_cut(&self, start: i64) -> bool {
+        let mut logs = *self;
+        logs.found_start(start).is_err()
+    }
+
     /// The destination's log starts at `start`. An error if another program has removed records that the source still has.
     pub fn found_start(&mut self, start: i64) -> Result<(), AlignFailure> {
         let Some(source_start) = self.source_start else {

@@ -12,6 +12,7 @@
 mod beginning;
 mod failure;
 mod logs;
+mod progress;
 mod reading;
 mod stop;
 mod undecided;
@@ -20,6 +21,7 @@ mod waits;
 pub use beginning::{Beginning, Prefix};
 pub use failure::{Cause, Failure, WayOut};
 pub use logs::{Logs, SourceEnds};
+pub(crate) use progress::{Motion, Progress};
 pub use reading::Reading;
 pub use stop::{CatchUp, Goal, Moment, Scene as StopScene, Stop, Task};
 pub use undecided::{Hidden, Transactions, Undecided};

@@ -111,6 +111,13 @@ pub struct Scene<T> {
     pub may_write: bool,
 }
 
+impl<T> Scene<T> {
+    /// The end of the records that no election can remove. With acks=1 an acknowledged record can still be lost.
+    fn replicated(&self) -> i64 {
+        self.copied.min(self.high_watermark.unwrap_or(0))
+    }
+}
+
 /// The next task of a stop.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Task {
@@ -165,14 +172,14 @@ impl<T: Moment> Stop<T> {
         let now = scene.now;
         match self {
             Self::CatchUp(last) => {
-                let Some(behind) = last.goal.reached(scene.copied) else {
+                let Some(behind) = last.goal.reached(scene.replicated()) else {
                     let task = last.wait(scene);
                     if task == Task::GiveUp {
                         *self = Self::Drain;
                     }
                     return task;
                 };
-                *self = match scene.copied < behind {
+                *self = match scene.replicated() < behind {
                     true => Self::AskUndecided {
                         end: behind,
                         since: now,
@@ -187,6 +194,9 @@ impl<T: Moment> Stop<T> {
                     return Task::Wait;
                 }
                 if scene.copied >= *end {
+                    if scene.replicated() < *end {
+                        return Task::Wait;
+                    }
                     *self = Self::Drain;
                     return self.next(scene);
                 }
@@ -324,9 +334,8 @@ impl<T: Moment> CatchUp<T> {
     /// silent source is asked before it counts as gone.
     fn wait(&mut self, scene: &Scene<T>) -> Task {
         let before = self.starved.filter(|(_, copied)| *copied == scene.copied);
-        self.starved = scene
-            .lacks_records
-            .then(|| before.unwrap_or((scene.now, scene.copied)));
+        let is_starved = scene.lacks_records && self.goal.reached(scene.copied).is_none();
+        self.starved = is_starved.then(|| before.unwrap_or((scene.now, scene.copied)));
         if self
             .starved
             .is_some_and(|(since, _)| since + silence::RECORDS < scene.now)
@@ -387,6 +396,8 @@ mod tests {
         stop.source_answered(ends(20, 25), true, scene.now);
         assert_eq!(stop.next(&scene), Task::Wait);
         scene.copied = 20;
+        assert_eq!(stop.next(&scene), Task::Wait, "not replicated");
+        scene.high_watermark = Some(20);
         assert_eq!(stop.next(&scene), Task::StandStill);
         assert_eq!(stop.next(&scene), Task::AskUndecided(20..25));
         assert_eq!(stop.next(&scene), Task::Wait, "asked once");
@@ -401,7 +412,7 @@ mod tests {
         stop = Stop::catch_up(Goal::Undecided(undecided), scene.now);
         assert!(stop.undecided().is_some());
         assert_eq!(stop.next(&scene), Task::Wait);
-        (scene.copied, scene.cursor) = (25, Some(25));
+        (scene.copied, scene.cursor, scene.high_watermark) = (25, Some(25), Some(25));
         assert_eq!(stop.next(&scene), Task::StandStill);
         assert_eq!(stop.next(&scene), Task::Fence);
         assert_eq!(stop.next(&scene), Task::Wait, "written once");
@@ -427,7 +438,7 @@ mod tests {
         let now = quiet().now;
         let unfenced = |until| Stop::Unfenced { end: 10, until };
         let report = |fenced| Task::Report { end: 10, fenced };
-        let table: [(Stop<Duration>, Change, Task); 22] = [
+        let table: [(Stop<Duration>, Change, Task); 23] = [
             // The goal must not be older than the end of the destination's log.
             (catch_up(Goal::Unknown), |_| {}, Task::AskEnds),
             (
@@ -456,7 +467,12 @@ mod tests {
             ),
             (ask_undecided(Some(now * 2)), |_| {}, Task::Wait),
             (ask_undecided(None), |_| {}, Task::Wait),
-            (ask_undecided(Some(now)), |s| s.copied = 15, Task::Fence),
+            (ask_undecided(Some(now)), |s| s.copied = 15, Task::Wait),
+            (
+                ask_undecided(Some(now)),
+                |s| (s.copied, s.high_watermark) = (15, Some(15)),
+                Task::Fence,
+            ),
             (Stop::Drain, |_| {}, Task::Fence),
             (Stop::Drain, |s| s.is_silent = false, Task::Wait),
             (Stop::Drain, |s| s.may_decide = false, Task::Wait),

@@ -86,6 +86,8 @@ pub(super) struct Weather {
     pub(super) denied: u32,
     /// Control records are written, and the connection is closed seconds later without an answer.
     pub(super) unconfirmed: u32,
+    /// While the request waits, the leader is deposed, loses its records above the high watermark, and is elected again.
+    pub(super) deposed: u32,
 }
 
 #[derive(Debug)]
@@ -198,6 +200,18 @@ impl Kafka {
         });
     }
 
+    fn maybe_depose(&self) {
+        let is_deposed = {
+            let mut state = self.state();
+            let (percent, log) = (state.weather.deposed, &state.log);
+            log.high_watermark < log.end() && state.dice.random_range(0..100) < percent
+        };
+        if is_deposed {
+            self.elect();
+            self.elect();
+        }
+    }
+
     /// A broker dies. Its connections break, and the other one leads after a while, if there is another one.
     pub(super) fn kill(&self, broker: i32) {
         let led = self.change(|state| {
@@ -266,6 +280,7 @@ impl Kafka {
             if closed {
                 return;
             }
+            self.maybe_depose();
             let answer = self.answer(broker, &asked).await;
             sleep(Duration::from_millis(pause)).await;
             let is_dead = breaks.has_changed().unwrap_or(true);

@@ -12,6 +12,7 @@ mod log;
 mod process;
 mod promises;
 mod schedule;
+mod warnings;
 mod witness;
 
 use std::fmt::Write as _;
@@ -50,6 +51,7 @@ struct World {
 
 impl World {
     async fn new(seed: u64) -> Self {
+        warnings::take();
         let mut dice = StdRng::seed_from_u64(seed);
         let source = Kafka::new(Side::Source, dice.random());
         let destination = Kafka::new(Side::Destination, dice.random());
@@ -182,6 +184,7 @@ impl World {
             slow: percent(40),
             denied: 0,
             unconfirmed: percent(10),
+            deposed: 0,
         }
     }
 
@@ -202,7 +205,10 @@ impl World {
                 cluster.revive();
             }
             _ => {
-                let weather = self.weather();
+                let mut weather = self.weather();
+                if side == Side::Destination && self.chance(50) {
+                    weather.deposed = self.dice.random_range(0..30);
+                }
                 self.note(format!("{side}: {weather:?}"));
                 cluster.change(|state| state.weather = weather);
             }
@@ -213,14 +219,7 @@ impl World {
     async fn shake(&mut self) {
         let at = self.dice.random_range(0..2);
         match self.dice.random_range(0..7) {
-            0 => {
-                self.note(format!("process {at} is killed and started again"));
-                let fate = StdRng::seed_from_u64(self.dice.random());
-                let new = Process::start(&self.source, &self.destination, &self.states, fate);
-                self.only_owners_wrote();
-                drop(std::mem::replace(&mut self.processes[at], new));
-                self.processes[at].give(at == self.owner);
-            }
+            0 => self.restart(at),
             1 => {
                 self.note(format!("process {at} is frozen"));
                 self.processes[at].freeze(true);
@@ -234,6 +233,15 @@ impl World {
             4 => self.lose_lease(),
             _ => self.hand_over().await,
         }
+    }
+
+    fn restart(&mut self, at: usize) {
+        self.note(format!("process {at} is killed and started again"));
+        let fate = StdRng::seed_from_u64(self.dice.random());
+        let new = Process::start(&self.source, &self.destination, &self.states, fate);
+        self.only_owners_wrote();
+        drop(std::mem::replace(&mut self.processes[at], new));
+        self.processes[at].give(at == self.owner);
     }
 
     fn lose_lease(&mut self) {
@@ -276,6 +284,30 @@ impl World {
         ));
         self.owner = to;
         self.processes[to].give(true);
+    }
+
+    /// The owner is frozen for longer than its session. The other process copies and removes records meanwhile. The former owner wakes
+    /// up, and needs some time to join again.
+    async fn oversleep(&mut self) {
+        let (from, to) = (self.owner, 1 - self.owner);
+        self.note(format!("process {from} is frozen beyond its session"));
+        self.processes[from].freeze(true);
+        self.processes[from].expire();
+        sleep(Duration::from_secs(10)).await;
+        self.owner = to;
+        self.thaw(to);
+        self.write_plain();
+        sleep(Duration::from_secs(10)).await;
+        self.retain();
+        self.pause(40_000).await;
+        self.note(format!("process {from} wakes up"));
+        self.processes[from].freeze(false);
+        self.pause(3_000).await;
+        if self.chance(30) {
+            self.owner = from;
+            self.processes[to].release().await;
+        }
+        self.thaw(from);
     }
 
     async fn order(&mut self, change: TopicChange) {
@@ -348,6 +380,7 @@ impl World {
                     self.disturb(&destination, Side::Destination);
                 }
                 8 if self.chance(20) => self.recover().await,
+                8 if with_source && self.chance(15) => self.oversleep().await,
                 9 if with_source && self.chance(20) => self.deny().await,
                 9 if with_source && self.chance(20) => self.outrun().await,
                 7 if with_source => {

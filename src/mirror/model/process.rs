@@ -46,6 +46,8 @@ pub(super) struct Process {
     group: GroupHandle,
     membership: watch::Sender<Arc<Membership>>,
     frozen: watch::Sender<bool>,
+    /// The session has ended, and the process has not joined again.
+    has_expired: AtomicBool,
     _tasks: JoinSet<()>,
     _channels: Channels,
 }
@@ -86,6 +88,7 @@ impl Process {
             group,
             membership,
             frozen,
+            has_expired: AtomicBool::new(false),
             _tasks: tasks,
             _channels: channels,
         }
@@ -105,8 +108,10 @@ impl Process {
         if is_its {
             self.witness.set_owner(true);
         }
+        let has_expired = self.has_expired.swap(false, Ordering::Relaxed);
         self.group.set_contact(true);
         self.tell(|now| {
+            now.gaps += u64::from(has_expired);
             now.revoking.clear();
             now.mirror.clear();
             now.mirror.extend(is_its.then(|| key().partition));
@@ -116,6 +121,12 @@ impl Process {
     /// Heartbeats get no answer until the next [`Process::give`], so the process may not decide.
     pub(super) fn lose_lease(&self) {
         self.group.set_contact(false);
+    }
+
+    /// The session ends. The process learns this only from the next [`Process::give`].
+    pub(super) fn expire(&self) {
+        self.lose_lease();
+        self.has_expired.store(true, Ordering::Relaxed);
     }
 
     /// Asks the owner to release the partition. False if its session has to end first.
@@ -129,7 +140,7 @@ impl Process {
         let begun = Instant::now();
         while self.group.is_revoking(&partition) {
             if begun.elapsed() > RELEASE {
-                self.group.set_contact(false);
+                self.expire();
                 self.tell(|now| now.revoking.clear());
                 return false;
             }

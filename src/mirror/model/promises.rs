@@ -5,9 +5,10 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 
-use super::World;
 use super::log::Content;
+use super::{World, warnings};
 use crate::domain::state::PartitionState;
+use crate::kafka::cluster::Side;
 
 /// Within this time a partition reaches the wanted state, once nothing disturbs.
 const SETTLED: Duration = Duration::from_secs(600);
@@ -78,7 +79,38 @@ impl World {
         }
         self.note(format!("{wanted} after {:?}", begun.elapsed()));
         self.compare();
+        if wanted == PartitionState::Stopped {
+            self.missing_records_are_logged();
+        }
         self.only_owners_wrote();
+    }
+
+    /// A WARN counts each record of the source that a stopped copy lacks.
+    fn missing_records_are_logged(&self) {
+        let (source, destination) = (self.source.state(), self.destination.state());
+        let (seen, copied) = (source.log.visible(), destination.log.visible());
+        let mut kept = seen.range(source.log.start..source.log.last_stable());
+        let Some((missing, _)) = kept.find(|(offset, _)| !copied.contains_key(offset)) else {
+            return;
+        };
+        let (lines, story) = (warnings::take(), &self.story);
+        let is_logged = lines.iter().any(|line| {
+            let end = line.get("mirrored_end_offset");
+            end.is_some_and(|end| end.parse::<i64>().unwrap() <= *missing)
+                || line.contains_key("producer_ids")
+        });
+        assert!(is_logged, "no WARN counts {missing}: {lines:?}\n{story}");
+    }
+
+    /// A WARN has named the partition and what it waits for, since the last look at the log.
+    pub(super) fn standstill_is_logged(&self, side: Side) {
+        let (lines, story) = (warnings::take(), &self.story);
+        let is_logged = lines.iter().any(|line| {
+            line["message"].starts_with("partition stands still")
+                && line["topic"] == "t"
+                && line["reason"].contains(&side.to_string())
+        });
+        assert!(is_logged, "no WARN of a standstill: {lines:?}\n{story}");
     }
 
     /// No process has written to the copy before it got the partition, or after it released the partition.

@@ -7,7 +7,7 @@ use std::time::Duration;
 use rand::Rng;
 use tokio::time::sleep;
 
-use super::World;
+use super::{World, warnings};
 use crate::domain::shard::TopicChange;
 use crate::domain::state::PartitionState;
 use crate::kafka::cluster::Side;
@@ -40,6 +40,10 @@ async fn schedule(seed: u64) {
         world.outrun().await;
         world.heal().await;
     }
+    if world.chance(3) {
+        world.halt().await;
+        world.heal().await;
+    }
     let change = match world.chance(30) {
         true => TopicChange::Pause,
         false => TopicChange::Stop,
@@ -63,6 +67,9 @@ async fn schedule(seed: u64) {
         world.calm();
         // A slow follower may have been on its way.
         sleep(Duration::from_secs(5)).await;
+        if world.chance(40) {
+            world.leave_the_last_records().await;
+        }
     }
     world.end(change).await;
 }
@@ -78,6 +85,39 @@ impl World {
         }
         self.order(TopicChange::Resume).await;
         self.settles(PartitionState::Mirroring).await;
+    }
+
+    /// A cluster is away for two minutes.
+    async fn halt(&mut self) {
+        let (side, cluster) = match self.chance(50) {
+            true => (Side::Source, self.source.clone()),
+            false => (Side::Destination, self.destination.clone()),
+        };
+        self.note(format!("the {side} is away"));
+        warnings::take();
+        cluster.die();
+        self.write_plain();
+        sleep(Duration::from_secs(120)).await;
+        self.standstill_is_logged(side);
+    }
+
+    /// The source returns right before the stop, with records that only the stop can copy. The destination may lose them once more.
+    async fn leave_the_last_records(&mut self) {
+        self.note("the source is away");
+        self.source.die();
+        self.write_plain();
+        self.pause(20_000).await;
+        if self.chance(30) {
+            self.restart(self.owner);
+            self.pause(2_000).await;
+        }
+        self.note("the source is back");
+        self.source.revive();
+        if self.chance(50) {
+            self.note("the destination's followers are slow, and its leader is deposed");
+            self.destination
+                .change(|state| (state.weather.slow, state.weather.deposed) = (100, 30));
+        }
     }
 
     fn give_up_the_rest(&mut self) {
@@ -163,7 +203,8 @@ impl World {
                 self.disturb(&destination, Side::Destination);
             }
         }
-        self.pause(400).await;
+        let longest = if self.chance(30) { 4_000 } else { 400 };
+        self.pause(longest).await;
         self.calm_here();
         self.settles(wanted).await;
     }
@@ -171,11 +212,6 @@ impl World {
 
 #[test]
 fn a_copy_never_differs_and_every_partition_reaches_what_is_wanted() {
-    // With RUST_LOG a schedule says what the processes log.
-    if let Ok(filter) = tracing_subscriber::EnvFilter::try_from_default_env() {
-        let shown = tracing_subscriber::fmt().with_env_filter(filter);
-        let _shown_already = shown.without_time().with_ansi(false).try_init();
-    }
     let number = |name| std::env::var(name).ok().and_then(|text| text.parse().ok());
     let (first, again) = match number("TRUEMIRROR_SEED") {
         Some(seed) => (seed, [].as_slice()),
@@ -191,7 +227,10 @@ fn a_copy_never_differs_and_every_partition_reaches_what_is_wanted() {
         let share = |core| {
             let seeds = again.iter().copied().chain(first..first + schedules);
             let seeds = seeds.skip(core).step_by(cores);
-            scope.spawn(move || seeds.filter(fails).take(FAILURES).collect::<Vec<_>>())
+            scope.spawn(move || {
+                let _collecting = warnings::collect();
+                seeds.filter(fails).take(FAILURES).collect::<Vec<_>>()
+            })
         };
         let threads: Vec<_> = (0..cores).map(share).collect();
         threads

@@ -1,0 +1,91 @@
+//! Decides when a partition that waits counts as standing still. Must not know what it waits for.
+
+use std::time::Duration;
+
+use super::Moment;
+
+/// Elections and restarts of brokers take less time.
+const STILL_AFTER: Duration = Duration::from_secs(60);
+
+const REPEATED_AFTER: Duration = Duration::from_secs(600);
+
+/// The last time at which a partition advanced, or had nothing to wait for.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Progress<T> {
+    high_watermark: Option<i64>,
+    at: T,
+    warned_at: Option<T>,
+}
+
+/// News for the log.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Motion<T> {
+    StandsStill { since: T },
+    GoesOn,
+}
+
+impl<T: Moment> Progress<T> {
+    pub(crate) fn new(now: T) -> Self {
+        Self {
+            high_watermark: None,
+            at: now,
+            warned_at: None,
+        }
+    }
+
+    pub(crate) fn stands_still(&self) -> bool {
+        self.warned_at.is_some()
+    }
+
+    /// Takes the destination's high watermark, and whether the partition waits for anything.
+    pub(crate) fn look(
+        &mut self,
+        now: T,
+        high_watermark: Option<i64>,
+        waits: bool,
+    ) -> Option<Motion<T>> {
+        let before = std::mem::replace(&mut self.high_watermark, high_watermark);
+        if !waits || before < high_watermark {
+            self.at = now;
+            return self.warned_at.take().map(|_| Motion::GoesOn);
+        }
+        let due = match self.warned_at {
+            Some(warned_at) => warned_at + REPEATED_AFTER,
+            None => self.at + STILL_AFTER,
+        };
+        (due <= now).then(|| {
+            self.warned_at = Some(now);
+            Motion::StandsStill { since: self.at }
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_partition_stands_still_after_a_minute_of_waiting_without_a_new_record() {
+        let seconds = Duration::from_secs;
+        let still = |since| {
+            let since = seconds(since);
+            Some(Motion::StandsStill { since })
+        };
+        let mut progress = Progress::new(seconds(0));
+        for (now, high_watermark, waits, news) in [
+            (100, 5, false, None),
+            (200, 5, false, None),
+            (259, 5, true, None),
+            (260, 6, true, None),
+            (320, 6, true, still(260)),
+            (321, 6, true, None),
+            (920, 6, true, still(260)),
+            (921, 7, true, Some(Motion::GoesOn)),
+            (981, 7, true, still(921)),
+            (982, 7, false, Some(Motion::GoesOn)),
+        ] {
+            let found = progress.look(seconds(now), Some(high_watermark), waits);
+            assert_eq!(found, news, "{now}");
+        }
+    }
+}

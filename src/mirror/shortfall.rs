@@ -1,0 +1,79 @@
+//! The records that a stop leaves at the source, and the WARN that counts them. Must not decide to leave them.
+
+use tracing::warn;
+
+use super::partition::Partition;
+
+/// The value of a count in the log that truemirror does not know.
+pub(super) const UNKNOWN: &str = "unknown";
+
+/// Why a stop does not copy the last records.
+#[derive(Debug)]
+pub(super) enum Shortfall {
+    SourceGone,
+    NeverMirroring,
+    /// The source did not send the offsets behind its last stable offset.
+    Undecided,
+    /// The reason in words.
+    Obstacle(String),
+}
+
+/// The records that a stop leaves at the source.
+#[derive(Debug)]
+pub(super) struct LeftBehind {
+    cause: Shortfall,
+    /// The source's high watermark, if the source has named it during the stop.
+    pub(super) source_end: Option<i64>,
+    /// The end of the copy in the last WARN.
+    warned_end: Option<i64>,
+}
+
+impl LeftBehind {
+    pub(super) fn new(cause: Shortfall) -> Self {
+        Self {
+            cause,
+            source_end: None,
+            warned_end: None,
+        }
+    }
+}
+
+impl Partition {
+    /// Warns if the source has or may have records that the copy lacks. The destination's log ends at `end`. Call it before each fence: the
+    /// next owner cannot tell a fence from a copied offset. It warns again if an election has shortened the copy since.
+    pub(super) fn warn_of_missing(&mut self, mirror: &str, end: i64) {
+        let end = self.differs_from.map_or(end, |offset| offset.min(end));
+        let Some(left) = &mut self.left_behind else {
+            return;
+        };
+        if left.warned_end.is_some_and(|warned| warned <= end) {
+            return;
+        }
+        left.warned_end = Some(end);
+        let missing = match left.source_end {
+            Some(source_end) if source_end <= end => return,
+            Some(source_end) => source_end.saturating_sub(end).to_string(),
+            None => UNKNOWN.to_owned(),
+        };
+        let (message, reason) = match &left.cause {
+            Shortfall::SourceGone => (
+                "stopping while the source does not answer; the copy may lack the last records",
+                None,
+            ),
+            Shortfall::NeverMirroring => (
+                "stopping before the partition was MIRRORING; the copy may lack records of the source",
+                None,
+            ),
+            Shortfall::Undecided => (
+                "stopping without the records from the last stable offset on; truemirror could not read them at the source",
+                None,
+            ),
+            Shortfall::Obstacle(reason) => ("stopping without the last records", Some(reason)),
+        };
+        let last_known = self.logs.source_ends.map(|ends| ends.high_watermark);
+        warn!(
+            %mirror, topic = %self.name.topic, partition = self.name.partition, mirrored_end_offset = end, missing_offsets = %missing,
+            source_high_watermark = left.source_end.or(last_known), reason, "{message}"
+        );
+    }
+}
