@@ -16,6 +16,7 @@ use truemirror::cli::init::{self as beginning, InitArgs};
 use truemirror::cli::operate::{self, OperateError};
 use truemirror::cli::plan::{self as planning, PlanArgs};
 use truemirror::cli::reverse::{self as reversing, ReverseArgs, ReverseError};
+use truemirror::cli::strimzi::{self as handing, StrimziArgs, StrimziError};
 use truemirror::cli::user::{self as entering, UserArgs};
 use truemirror::cli::verify::{self as comparing, VerifyArgs};
 use truemirror::cli::{CheckArgs, Cli, Command, ConfigArgs, check as checking, exit};
@@ -35,6 +36,7 @@ fn main() -> ExitCode {
         Command::Verify(args) => verify(&args),
         Command::Drill(args) => drill(&args),
         Command::Reverse(args) => reverse(&args),
+        Command::Strimzi(args) => strimzi(&args),
         Command::List(args) => operate(operate::list(&args)),
         Command::Describe(args) => operate(operate::describe(&args)),
         Command::Start(args) => operate(operate::start(&args)),
@@ -104,6 +106,19 @@ fn plan(args: &PlanArgs) -> Result<u8, u8> {
         plan.to_string()
     };
     Ok(print(&text, plan.failed()))
+}
+
+fn strimzi(args: &StrimziArgs) -> Result<u8, u8> {
+    let (config, runtime) = prepare(&args.config, Some("error"))?;
+    let text = runtime.block_on(handing::strimzi(&config, args));
+    let text = text.map_err(|reason| {
+        failed(&reason);
+        match reason {
+            StrimziError::Mirror(_) => exit::USAGE,
+            StrimziError::Destination(_) => exit::FAILED,
+        }
+    })?;
+    Ok(print(&text, false))
 }
 
 fn verify(args: &VerifyArgs) -> Result<u8, u8> {

@@ -9,6 +9,7 @@ pub mod plan;
 mod quoting;
 pub mod reverse;
 mod selection;
+pub mod strimzi;
 mod survey;
 mod tables;
 mod tools;
@@ -96,6 +97,12 @@ pub enum Command {
     /// with the new file.
     #[command(after_help = REVERSE_HELP)]
     Reverse(reverse::ReverseArgs),
+    /// Print a KafkaTopic for each copy, with the configs that it has after `stop`
+    ///
+    /// Strimzi's Topic Operator deletes every topic config that spec.config does not name. Apply these resources before you hand a
+    /// stopped topic over to it. Asks only the destination, and changes nothing.
+    #[command(after_help = STRIMZI_HELP)]
+    Strimzi(strimzi::StrimziArgs),
     /// List the mirrors, with the number of topics in each state
     #[command(after_help = LIST_HELP)]
     List(operate::ListArgs),
@@ -211,6 +218,10 @@ const DRILL_HELP: &str = "\
 Examples:
   truemirror drill --config truemirror.toml
   truemirror drill --json | jq .rto_seconds";
+
+const STRIMZI_HELP: &str = "\
+Example:
+  truemirror strimzi --mirror eu-to-us --cluster us > topics.yaml";
 
 const REVERSE_HELP: &str = "\
 Example:

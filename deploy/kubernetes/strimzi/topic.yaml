@@ -1,6 +1,9 @@
-# truemirror creates the copies itself. Strimzi leaves topics alone that have no KafkaTopic. If you want one, for the time after a failover,
-# it must say that Strimzi does not manage the topic: otherwise its operator would set back the configs that truemirror holds.
-# After "truemirror stop", hand the topic over: kubectl annotate kafkatopic orders strimzi.io/managed-
+# truemirror creates the copies itself, and Strimzi leaves topics without a KafkaTopic alone. A KafkaTopic of a copy must be unmanaged:
+# otherwise the Topic Operator sets back the configs that truemirror holds.
+#
+# The Topic Operator deletes every config that spec.config does not name. After "truemirror stop", hand the topic over in two steps:
+#   truemirror strimzi --cluster us | kubectl apply -f -
+#   kubectl annotate kafkatopic orders strimzi.io/managed-
 apiVersion: kafka.strimzi.io/v1
 kind: KafkaTopic
 metadata:
@@ -9,4 +12,8 @@ metadata:
     strimzi.io/cluster: us
   annotations:
     strimzi.io/managed: "false"
-spec: {}
+spec:
+  # An example: "truemirror strimzi" prints the values of your topic.
+  config:
+    cleanup.policy: "compact"
+    retention.ms: "2592000000"
