@@ -118,6 +118,7 @@ configs:
 
       [mirror.topics]
       include = ["orders"]
+      on_unselected = "keep"
 
   prometheus:
     content: |

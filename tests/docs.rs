@@ -359,13 +359,16 @@ fn rows(page: &str) -> Vec<(String, Vec<String>)> {
 fn keys_of_the_example() -> BTreeMap<(String, String), String> {
     let header = Regex::new(r"^(?:# )?(\[[a-z_.\[\]]+\])(?: .*)?$").unwrap();
     let key = Regex::new(r"^(# )?([a-z_]+) = (.+?)(?: +(?:#|\(no default\)).*)?$").unwrap();
+    let stated = Regex::new(r"\(default (.+?)\)").unwrap();
     let (mut table, mut keys) = (String::new(), BTreeMap::new());
     for line in read("config/truemirror.example.toml").lines() {
         if let Some(found) = header.captures(line) {
             found[1].clone_into(&mut table);
         } else if let Some(found) = key.captures(line) {
             let default = match (found.get(1), line.contains("(no default)")) {
-                (None, _) => "required",
+                (None, _) => stated
+                    .captures(line)
+                    .map_or("required", |found| found.get(1).unwrap().as_str()),
                 (Some(_), true) => "–",
                 (Some(_), false) => &found[3],
             };

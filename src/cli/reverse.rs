@@ -101,6 +101,11 @@ fn reversed(tables: &Table, name: &str) -> String {
     }
     let mut policy = taken(&mut mirror, "policy");
     policy.insert("on_divergence".to_owned(), "recreate".into());
+    let mut topics = taken(&mut mirror, "topics");
+    topics
+        .entry("on_unselected")
+        .or_insert_with(|| "keep".into());
+    mirror.insert("topics".to_owned(), Value::Table(topics));
     let back = way_back(name);
     mirror.insert("name".to_owned(), back.as_str().into());
     mirror.insert("source".to_owned(), Value::Table(new_source));
@@ -192,6 +197,10 @@ on_gap = "fail"
             panic!("{text}");
         };
         assert_eq!(mirror.name, "us-to-eu");
+        assert_eq!(
+            mirror.topics.on_unselected,
+            crate::config::OnUnselected::Keep
+        );
         let source = &mirror.source;
         assert_eq!(
             servers(&source.bootstrap_servers),

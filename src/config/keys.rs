@@ -10,8 +10,8 @@ use super::security::{path, read_security, read_server_tls, secret};
 use super::takeover::read_takeover;
 use super::{
     Acks, AclFilter, Append, Config, Connection, Destination, Fetch, Fill, Group, Groups, Http,
-    Limits, Listener, Log, LogFormat, Mirror, NameFilter, NamePatterns, Policy, Quotas, Source,
-    State, Topics, Verify, read_address,
+    Limits, Listener, Log, LogFormat, Mirror, NameFilter, NamePatterns, OnUnselected, Policy,
+    Quotas, Source, State, Topics, Verify, read_address,
 };
 use crate::domain::address::Address;
 use crate::domain::align::OnGap;
@@ -423,6 +423,14 @@ fn read_topics(section: Section<'_>) -> Topics {
             section.texts("config_exclude", &CONFIG_EXCLUDE),
         ),
         replication_factor: read_replication_factor(&section),
+        on_unselected: section.choice(
+            "on_unselected",
+            OnUnselected::Stop,
+            &[
+                ("\"stop\"", OnUnselected::Stop),
+                ("\"keep\"", OnUnselected::Keep),
+            ],
+        ),
     };
     section.finish();
     topics

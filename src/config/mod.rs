@@ -236,6 +236,18 @@ pub struct Topics {
     pub config_exclude: NamePatterns,
     /// Replication factor of new destination topics; -1: the destination's default.
     pub replication_factor: i16,
+    /// What happens to a mirrored topic that `filter` no longer selects.
+    pub on_unselected: OnUnselected,
+}
+
+/// `mirror.topics.on_unselected`
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum OnUnselected {
+    /// A reload of the file stops the topic, as `truemirror stop` does.
+    #[default]
+    Stop,
+    /// The copy stays read-only, and goes on when the topic is selected again.
+    Keep,
 }
 
 /// `[mirror.groups]`

@@ -85,6 +85,7 @@ bootstrap_servers = {from_servers}
 [mirror.source.security]
 {from_keys}
 [mirror.topics]
+on_unselected = "keep"   # a topic that drops out of include stays read-only until truemirror stop
 # Regular expressions that match whole names. ".*" also includes topics of the future.
 include = [
 {included}]
@@ -242,6 +243,7 @@ mod tests {
             assert_eq!(mirror.topics.filter.matches(name), wanted, "{name}");
         }
         for line in [
+            "on_unselected = \"keep\"",
             "  'orders\\.eu',   # 3 partitions\n",
             "  \"pay.*|x\",   # 2 partitions\n",
             "# Not included: __audit, orders-eu\n",
