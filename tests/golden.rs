@@ -973,6 +973,7 @@ fn write_mirror_states() {
                         gap_from: -2,
                         gap_end: -1,
                         uncertain_from: -1,
+                        ..WriteMirrorStatesPartition::default()
                     },
                     WriteMirrorStatesPartition {
                         partition_index: 5,
@@ -989,6 +990,7 @@ fn write_mirror_states() {
                         gap_from: -2,
                         gap_end: -1,
                         uncertain_from: -1,
+                        ..WriteMirrorStatesPartition::default()
                     },
                 ],
             }],

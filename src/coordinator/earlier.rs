@@ -1,14 +1,16 @@
-//! Knows which records both logs of a topic have from an earlier copy: a stopped mirror has written down how far it came, in this direction
-//! or in the other. Must not compare logs.
+//! Reads the [history](crate::domain::history) of a topic from the state topics of both clusters. Must not compare logs.
 
+use std::collections::BTreeMap;
+use std::ops::Range;
 use std::sync::Arc;
 
 use super::ReadModel;
 use crate::domain::align::Shared;
+use crate::domain::history::{Author, Fact, History};
 use crate::domain::state_log::MirrorPartition;
-use crate::domain::types::TopicId;
+use crate::domain::types::{TopicId, TopicPartition};
 
-/// What the state topics of both clusters say.
+/// The state topics of both clusters.
 #[derive(Clone, Copy, Debug)]
 pub struct Earlier<'a> {
     /// The mirror that is to copy the topic.
@@ -19,8 +21,16 @@ pub struct Earlier<'a> {
     pub there: Option<(&'a ReadModel, &'a Arc<str>)>,
 }
 
+/// The rounds of a topic's partitions.
+#[derive(Debug, Default)]
+struct Found {
+    facts: BTreeMap<i32, Vec<Fact>>,
+    /// Stands for partitions without a recorded round, if the topic as a whole had one.
+    of_topic: Option<Fact>,
+}
+
 impl Earlier<'_> {
-    /// For each partition, the records that both topics have. The topics must have the same ids as at that time.
+    /// For each partition, the newest round between the topics with these ids.
     pub fn shared(
         &self,
         topic: &Arc<str>,
@@ -28,45 +38,205 @@ impl Earlier<'_> {
         destination: TopicId,
         partitions: i32,
     ) -> Vec<Shared> {
-        let mut copies = Vec::new();
-        if has_copied(self.here, self.mirror, topic, (source, destination)) {
-            copies.push((self.here, Arc::clone(self.mirror), false));
-        }
-        if let Some((there, cluster_id)) = self.there {
-            let mirrors = there.mirrors().into_iter();
-            let from_here = mirrors.filter(|(mirror, value)| {
-                value.source_cluster_id == *cluster_id
-                    && has_copied(there, mirror, topic, (destination, source))
-            });
-            copies.extend(from_here.map(|(mirror, _)| (there, mirror, true)));
-        }
-        let shared = |partition| {
-            let stopped = copies.iter().filter_map(|(model, mirror, reversed)| {
-                let key = MirrorPartition::new(mirror, topic, partition);
-                let end = model.last_mirror(&key)?.last_mirror_offset;
-                Some(Shared {
-                    // The last offset is the control record of the stop, which the other log does not have.
-                    below: end.saturating_sub(1).max(0),
-                    from_destination: *reversed,
-                })
-            });
-            stopped
-                .max_by_key(|shared| shared.below)
-                .unwrap_or_default()
-        };
+        let mut found = self.find(topic, (source, destination), 0..partitions);
+        let shared = |index| self.newest(&mut found, topic, index);
         (0..partitions).map(shared).collect()
+    }
+
+    /// Brings `known` up to date with the state topic of the destination. Keeps a round of the other direction.
+    pub fn renewed(
+        &self,
+        partition: &TopicPartition,
+        ids: (TopicId, TopicId),
+        known: Shared,
+    ) -> Shared {
+        let (topic, index) = (&partition.topic, partition.partition);
+        let mut found = self.find(topic, ids, index..index.saturating_add(1));
+        let reverse = known
+            .fact
+            .filter(|fact| fact.author == Author::Reverse && fact.history.ids() == (ids.1, ids.0));
+        found.facts.entry(index).or_default().extend(reverse);
+        self.newest(&mut found, topic, index)
+    }
+
+    fn newest(&self, found: &mut Found, topic: &Arc<str>, index: i32) -> Shared {
+        let mut facts = found.facts.remove(&index).unwrap_or_default();
+        if facts.is_empty() {
+            facts.extend(found.of_topic);
+        }
+        let key = MirrorPartition::new(self.mirror, topic, index);
+        Shared::of(facts).with_state(&self.here.partition(&key).unwrap_or_default())
+    }
+
+    fn find(&self, topic: &Arc<str>, ids: (TopicId, TopicId), partitions: Range<i32>) -> Found {
+        let mut found = Found::default();
+        if ids.0.is_zero() || ids.1.is_zero() {
+            return found;
+        }
+        let author = |mirror: Option<&Arc<str>>| match mirror == Some(self.mirror) {
+            true => Author::Itself,
+            false => Author::Another,
+        };
+        let mut mirrors = self.here.mirrors();
+        // The record of a new mirror can come after those of its partitions.
+        mirrors.entry(Arc::clone(self.mirror)).or_default();
+        let here = (self.here, mirrors.into_keys());
+        found.add(here, topic, ids, &partitions, author);
+        if let Some((there, _)) = self.there {
+            let there = (there, there.mirrors().into_keys());
+            found.add(there, topic, (ids.1, ids.0), &partitions, |_| {
+                Author::Reverse
+            });
+        }
+        found
     }
 }
 
-/// True if the mirror has copied the first topic to the second one.
-fn has_copied(
-    model: &ReadModel,
-    mirror: &Arc<str>,
-    topic: &Arc<str>,
-    (from, to): (TopicId, TopicId),
-) -> bool {
-    let known = model.topic(mirror, topic);
-    let is_it = known
-        .is_some_and(|known| known.source_topic_id == from && known.destination_topic_id == to);
-    is_it && !from.is_zero() && !to.is_zero()
+impl Found {
+    /// Adds the rounds in one state topic that copied the first of `ids` to the second. `author` gets `None` for a deleted mirror.
+    fn add(
+        &mut self,
+        (model, mirrors): (&ReadModel, impl Iterator<Item = Arc<str>>),
+        topic: &Arc<str>,
+        ids: (TopicId, TopicId),
+        partitions: &Range<i32>,
+        author: impl Fn(Option<&Arc<str>>) -> Author,
+    ) {
+        let mut add = |index, history: History, author| {
+            if history.ids() == ids && partitions.contains(&index) {
+                let facts = self.facts.entry(index).or_default();
+                facts.push(Fact { history, author });
+            }
+        };
+        let mut related = None;
+        for mirror in mirrors {
+            let author = author(Some(&mirror));
+            let known = model.topic(&mirror, topic);
+            let has_copied =
+                known.is_some_and(|one| (one.source_topic_id, one.destination_topic_id) == ids);
+            if has_copied && author != Author::Itself {
+                related = Some(author);
+            }
+            for index in partitions.clone() {
+                let key = MirrorPartition::new(&mirror, topic, index);
+                let history = model.history(&key).or_else(|| {
+                    let last = model.last_mirror(&key).filter(|_| has_copied)?;
+                    Some(History::of_last_mirror(ids, last))
+                });
+                if let Some(history) = history {
+                    add(index, history, author);
+                }
+            }
+        }
+        for stopped in model.stopped_topics(topic) {
+            if stopped.destination_topic_id == ids.1 {
+                related = Some(author(None));
+            }
+            for (index, history) in stopped.histories {
+                add(index, history, author(None));
+            }
+        }
+        let history = History::unknown(ids);
+        let related = related.map(|author| Fact { history, author });
+        self.of_topic = related.or(self.of_topic);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::domain::shard::{Draft, PartitionWrite, Shard, TopicChange};
+    use crate::domain::state_log::TopicValue;
+    use crate::domain::types::LeaderEpoch;
+
+    const A: TopicId = TopicId([1; 16]);
+    const B: TopicId = TopicId([2; 16]);
+
+    /// A state topic with one partition.
+    #[derive(Default)]
+    struct States {
+        shard: Shard,
+        model: ReadModel,
+    }
+
+    impl States {
+        fn new() -> Self {
+            let states = Self::default();
+            states.model.begin(1);
+            states
+        }
+
+        fn write(&mut self, change: impl FnOnce(&mut Draft<'_>)) {
+            let mut draft = Draft::new(&self.shard);
+            change(&mut draft);
+            for record in draft.into_records() {
+                self.shard.apply(0, record.clone());
+                self.model.take(0, vec![(0, record)], 1, true);
+            }
+        }
+
+        /// Records a stopped round of partition 0 of the topic `t`.
+        fn stop(&mut self, mirror: &str, ids: (TopicId, TopicId), round: i32, copied_end: i64) {
+            let (mirror, topic) = (mirror.into(), "t".into());
+            self.write(|draft| {
+                draft.remember_mirror(&mirror, &"cluster".into(), false, 0);
+                let value = TopicValue {
+                    source_topic_id: ids.0,
+                    destination_topic_id: ids.1,
+                    ..TopicValue::default()
+                };
+                draft.remember_topic(&mirror, &topic, value);
+                let stopped = draft.change_topic(&mirror, &topic, TopicChange::Stop, None);
+                stopped.unwrap();
+                let write = PartitionWrite {
+                    history: Some(History {
+                        round,
+                        copied_end,
+                        source_epoch: LeaderEpoch(0),
+                        log_end: Some(copied_end + 1),
+                        ..History::unknown(ids)
+                    }),
+                    ..PartitionWrite::default()
+                };
+                let key = MirrorPartition::new(&mirror, &topic, 0);
+                draft.write_partition(&key, &write).unwrap();
+            });
+        }
+
+        fn delete(&mut self, mirror: &str) {
+            self.write(|draft| draft.forget_mirror(&mirror.into()));
+        }
+    }
+
+    /// For the mirror `forth` and two partitions: the end of the equal records, and the author of the newest round.
+    fn found(at_a: &States, at_b: &States, source: TopicId) -> Vec<(i64, Option<Author>)> {
+        let earlier = Earlier {
+            mirror: &"forth".into(),
+            here: &at_b.model,
+            there: Some((&at_a.model, &"b".into())),
+        };
+        let shared = earlier.shared(&"t".into(), source, B, 2).into_iter();
+        shared
+            .map(|one| (one.below, one.fact.map(|fact| fact.author)))
+            .collect()
+    }
+
+    #[test]
+    fn the_history_outlives_its_mirrors_and_is_about_two_topic_ids() {
+        use Author::{Another, Itself, Reverse};
+        let (mut at_a, mut at_b) = (States::new(), States::new());
+        at_b.stop("forth", (A, B), 1, 100);
+        assert_eq!(found(&at_a, &at_b, A), [(100, Some(Itself)), (0, None)]);
+        // The source had lost its tail, so the way back ended lower. Partition 1 was added later.
+        at_a.stop("back", (B, A), 2, 90);
+        let back = [(90, Some(Reverse)), (0, Some(Reverse))];
+        assert_eq!(found(&at_a, &at_b, A), back);
+        at_a.delete("back");
+        at_b.delete("forth");
+        assert_eq!(found(&at_a, &at_b, A), back);
+        at_b.stop("forth", (A, B), 3, 200);
+        at_b.delete("forth");
+        assert_eq!(found(&at_a, &at_b, A)[0], (200, Some(Another)));
+        assert_eq!(found(&at_a, &at_b, TopicId([3; 16]))[0].0, 0);
+    }
 }

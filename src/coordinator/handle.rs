@@ -610,6 +610,20 @@ impl Handle {
         .await
     }
 
+    /// See [`Draft::close_rescue`].
+    pub(crate) async fn close_rescue(
+        &self,
+        mirror: Arc<str>,
+        topic: Arc<str>,
+    ) -> Result<(), Unavailable> {
+        let name = Arc::clone(&mirror);
+        self.ask(
+            move |count| route::of_mirror(&name, count),
+            move |draft| draft.close_rescue(&mirror, &topic),
+        )
+        .await
+    }
+
     /// Records the source cluster id at the first contact, or the id that an operator confirmed, and the fingerprint of the configuration.
     ///
     /// # Errors

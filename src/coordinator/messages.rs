@@ -100,6 +100,7 @@ pub(super) fn write_request(
                     .doubts
                     .and_then(|doubts| doubts.uncertain_from)
                     .unwrap_or(-1),
+                history: write.history.map(Into::into).unwrap_or_default(),
             });
     }
     WriteMirrorStatesRequest {
@@ -271,12 +272,15 @@ pub fn write_of(partition: &WriteMirrorStatesPartition) -> Option<PartitionWrite
                 partition.uncertain_from,
             )
         }),
+        history: (!partition.history.destination_topic_id.is_zero())
+            .then(|| (&partition.history).into()),
     })
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::domain::history::History;
 
     fn key(index: i32) -> MirrorPartition {
         MirrorPartition {
@@ -290,6 +294,7 @@ mod tests {
         let writes = [
             PartitionWrite::default(),
             PartitionWrite {
+                history: Some(History::unknown((TopicId([1; 16]), TopicId([2; 16])))),
                 state: Some(PartitionState::Failed),
                 expected_state_epoch: Some(0),
                 error_message: Some("why".into()),

@@ -8,6 +8,7 @@ use tokio::sync::watch;
 
 use crate::domain::acls::AclRule;
 use crate::domain::group_records::{GroupKey, GroupRecords};
+use crate::domain::history::History;
 use crate::domain::recreate::OnDivergence;
 use crate::domain::route;
 use crate::domain::shard::Shard;
@@ -223,6 +224,41 @@ impl ReadModel {
                 _ => None,
             },
         )
+    }
+
+    /// The last round of a partition.
+    pub fn history(&self, key: &MirrorPartition) -> Option<History> {
+        self.value(
+            |count| route::of_partition(&key.mirror, &key.partition, count),
+            &StateKey::History(key.clone()),
+            |value| match value {
+                StateValue::History(value) => Some(*value),
+                _ => None,
+            },
+        )
+    }
+
+    /// The records that deleted mirrors have left of a topic, one for each state partition at most.
+    pub(crate) fn stopped_topics(&self, topic: &Arc<str>) -> Vec<StoppedTopicValue> {
+        let shards = self.read();
+        let shards = shards.iter().map(Followed::shown);
+        let left = shards.filter_map(|shard| shard.stopped_topic(topic));
+        left.cloned().collect()
+    }
+
+    /// The topics that a mirror of this name had stopped before it was deleted.
+    pub(crate) fn left_topics(&self, mirror: &Arc<str>) -> Vec<Arc<str>> {
+        let shards = self.read();
+        let all = shards.iter().flat_map(|followed| followed.shown().iter());
+        all.filter_map(|record| match record {
+            (StateKey::StoppedTopic { topic }, StateValue::StoppedTopic(left))
+                if left.mirror == *mirror =>
+            {
+                Some(Arc::clone(topic))
+            }
+            _ => None,
+        })
+        .collect()
     }
 
     /// The record of a topic.
@@ -509,6 +545,7 @@ mod tests {
                     topic: Arc::clone(&topic),
                 },
                 value: Some(StateValue::StoppedTopic(StoppedTopicValue {
+                    histories: Vec::new(),
                     mirror: "before".into(),
                     destination_topic_id: known,
                 })),

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use thiserror::Error;
 
+use crate::domain::history::Fact;
 use crate::domain::types::ProducerId;
 
 /// Number of offsets to compare at the end of a destination log when a partition resumes.
@@ -30,16 +31,19 @@ pub struct Ends {
 pub struct Shared {
     /// Both logs have the same records below this offset; 0 if unknown.
     pub below: i64,
-    /// The source was copied from the destination. So the destination's own log may have aborted transactions, and its retention may have
-    /// removed records that the source still has.
+    /// The newest round copied the destination to the source.
     pub from_destination: bool,
+    /// The newest round between both topics. See [`history`](super::history).
+    pub fact: Option<Fact>,
+    /// The mirror has compared the destination's log up to this offset, and is its only writer from there on.
+    pub adopted_below: Option<i64>,
 }
 
 impl Shared {
     /// The ends without the first records of the source, if only the destination's own retention has removed them.
     pub fn without_removed(self, ends: Ends) -> Ends {
         let start = ends.destination_log_start_offset;
-        if !self.from_destination || start > self.below {
+        if start > self.removable_below() {
             return ends;
         }
         Ends {
@@ -94,6 +98,17 @@ pub enum AlignFailure {
         /// Next offset of the destination.
         destination_end: i64,
     },
+    /// The destination has records that were not copied, and the source no longer has these offsets.
+    #[error(
+        "the destination has records from offset {offset} on that are not known to be copied, and the source starts at offset \
+         {source_start}, so they cannot be compared"
+    )]
+    NotCopied {
+        /// The first of these records.
+        offset: i64,
+        /// First offset of the source.
+        source_start: i64,
+    },
     /// Records at the start of the destination log are missing.
     #[error(
         "the destination starts at offset {destination_start}, the source at {source_start}: records were deleted on the \
@@ -125,6 +140,15 @@ pub enum AlignFailure {
         destination_end: i64,
         /// The producer of the first additional record.
         producer_id: ProducerId,
+    },
+    /// The destination is ahead only by the control records of a stop.
+    #[error(
+        "the destination is ahead: the source ends at offset {source_end}, where the destination has the control record of a stop, so the \
+         next record of the source cannot be copied"
+    )]
+    AheadByStop {
+        /// Next offset of the source.
+        source_end: i64,
     },
     /// The records differ.
     #[error(
@@ -176,9 +200,11 @@ impl AlignFailure {
     /// The first different offset, if recreating the destination topic would help; `None` if the cause is at the source or temporary.
     pub fn diverged_at(&self) -> Option<i64> {
         match self {
-            Self::Ahead { source_end, .. } => Some(*source_end),
+            Self::Ahead { source_end, .. } | Self::AheadByStop { source_end } => Some(*source_end),
             Self::BeginningMissing { source_start, .. } => Some(*source_start),
-            Self::Differs { offset, .. } | Self::ForeignWriter { offset, .. } => Some(*offset),
+            Self::Differs { offset, .. }
+            | Self::ForeignWriter { offset, .. }
+            | Self::NotCopied { offset, .. } => Some(*offset),
             Self::NothingInCommon { .. } | Self::Undecided { .. } | Self::TooManyKeys => None,
         }
     }
@@ -222,38 +248,44 @@ pub fn first_look(ends: &Ends, ahead_by: ProducerId) -> FirstLook {
     }
 }
 
-/// Checks the producers of destination batches, in log order. Batches below our first batch count as adopted: they existed before the
-/// mirror, and only their content matters.
+/// Checks the producers of destination batches, in log order. Adopted batches existed before the mirror, and only their content matters.
 #[derive(Clone, Debug)]
 pub struct Ownership {
     ours: Vec<ProducerId>,
-    seen_ours: bool,
-    foreign: Option<(i64, ProducerId)>,
+    /// All batches from this offset on must be ours. `None` until it is known.
+    ours_from: Option<i64>,
+    met_foreign: bool,
 }
 
 impl Ownership {
-    /// `ours` has all generations of our producer id.
+    /// `ours` has all generations of our producer id. Batches below our first batch count as adopted.
     pub fn new(ours: Vec<ProducerId>) -> Self {
         Self {
             ours,
-            seen_ours: false,
-            foreign: None,
+            ours_from: None,
+            met_foreign: false,
+        }
+    }
+
+    /// Batches below this recorded offset count as adopted, whoever wrote them.
+    pub fn adopted_below(self, offset: Option<i64>) -> Self {
+        Self {
+            ours_from: offset,
+            ..self
         }
     }
 
     /// Checks the next batch.
     ///
     /// # Errors
-    /// The batch has another producer, but is above a batch of ours.
+    /// The batch has another producer, and is not adopted.
     pub fn see(&mut self, base_offset: i64, producer_id: ProducerId) -> Result<(), AlignFailure> {
         if self.ours.contains(&producer_id) {
-            self.seen_ours = true;
+            self.ours_from.get_or_insert(base_offset);
             return Ok(());
         }
-        if self.foreign.is_none() {
-            self.foreign = Some((base_offset, producer_id));
-        }
-        if self.seen_ours {
+        self.met_foreign = true;
+        if self.ours_from.is_some_and(|from| base_offset >= from) {
             return Err(AlignFailure::ForeignWriter {
                 offset: base_offset,
                 producer_id,
@@ -262,9 +294,9 @@ impl Ownership {
         Ok(())
     }
 
-    /// True if a batch has another producer. Only a check from the log start tells whether the batch is adopted.
+    /// True if a batch has another producer.
     pub fn met_foreign(&self) -> bool {
-        self.foreign.is_some()
+        self.met_foreign
     }
 }
 
@@ -374,6 +406,7 @@ mod tests {
         let shared = |below, from_destination| Shared {
             below,
             from_destination,
+            ..Shared::default()
         };
         // (shared below, first offset, end, first compared offset)
         for (below, from, end, wanted) in [
@@ -389,7 +422,6 @@ mod tests {
         let removed = ends((0, 100), (20, 40));
         let begins = |shared: Shared| shared.without_removed(removed).source_log_start_offset;
         assert_eq!(begins(shared(30, true)), 20);
-        assert_eq!(begins(shared(30, false)), 0);
         assert_eq!(begins(shared(10, true)), 0);
         assert_eq!(begins(Shared::default()), 0);
     }
@@ -427,6 +459,20 @@ mod tests {
         assert_eq!(seen(&[THEIRS, OURS, OURS]), (Ok(()), true));
         assert_eq!(seen(&[OURS, THEIRS]), (foreign(1), true));
         assert_eq!(seen(&[THEIRS, OURS, THEIRS, OURS]), (foreign(2), true));
+    }
+
+    #[test]
+    fn clients_may_have_written_between_two_rounds() {
+        // Our first round, clients after its stop, and our second round from offset 2 on.
+        let mut ownership = Ownership::new(vec![OURS]).adopted_below(Some(2));
+        for (offset, producer_id) in [(0, OURS), (1, THEIRS), (2, OURS)] {
+            assert_eq!(ownership.see(offset, producer_id), Ok(()));
+        }
+        let foreign = AlignFailure::ForeignWriter {
+            offset: 3,
+            producer_id: THEIRS,
+        };
+        assert_eq!(ownership.see(3, THEIRS), Err(foreign));
     }
 
     #[test]

@@ -16,6 +16,7 @@ pub mod error_chain;
 pub mod forecast;
 pub(crate) mod group_records;
 pub mod groups;
+pub mod history;
 pub mod lag;
 pub mod pace;
 pub mod partition;

@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use super::acls::AclRule;
 pub use super::group_records::{GroupKey, GroupValue, OwnCommits};
+use super::history::History;
 use super::state::{DesiredState, PartitionState};
 use super::types::{LeaderEpoch, TopicId, TopicPartition};
 
@@ -108,6 +109,8 @@ pub enum StateKey {
         /// The subject of the record.
         key: GroupKey,
     },
+    /// Type 7: the last round of a partition.
+    History(MirrorPartition),
     /// Type 5: an ACL that a mirror has created at the destination, or is about to create.
     CopiedAcl {
         /// The mirror.
@@ -122,7 +125,9 @@ impl StateKey {
     pub fn mirror(&self) -> Option<&Arc<str>> {
         match self {
             Self::Coordinator | Self::StoppedTopic { .. } => None,
-            Self::LastMirrorEpochs(one) | Self::Partition(one) => Some(&one.mirror),
+            Self::LastMirrorEpochs(one) | Self::Partition(one) | Self::History(one) => {
+                Some(&one.mirror)
+            }
             Self::Topic { mirror, .. }
             | Self::Mirror { mirror }
             | Self::Group { mirror, .. }
@@ -281,6 +286,8 @@ pub struct TopicValue {
     pub last_round_made: bool,
     /// The topic with the records that only the destination had before truemirror last deleted or cut this topic.
     pub rescue_topic: Option<Arc<str>>,
+    /// The records in `rescue_topic` are not deleted or cut yet. A repair that was interrupted continues with the same rescue topic.
+    pub rescue_is_open: bool,
 }
 
 impl TopicValue {
@@ -341,6 +348,8 @@ pub struct StoppedTopicValue {
     pub mirror: Arc<str>,
     /// The destination topic's id; all zero if it is not known.
     pub destination_topic_id: TopicId,
+    /// The last rounds of the partitions whose records were in this state partition, by index.
+    pub histories: Vec<(i32, History)>,
 }
 
 /// The record of a copied ACL.
@@ -367,6 +376,8 @@ pub enum StateValue {
     StoppedTopic(StoppedTopicValue),
     /// Of [`StateKey::Group`].
     Group(GroupValue),
+    /// Of [`StateKey::History`].
+    History(History),
     /// Of [`StateKey::CopiedAcl`].
     CopiedAcl(CopiedAclValue),
 }
@@ -378,6 +389,7 @@ impl StateValue {
             Self::Coordinator(_)
             | Self::LastMirrorEpochs(_)
             | Self::StoppedTopic(_)
+            | Self::History(_)
             | Self::Group(_)
             | Self::CopiedAcl(_) => None,
             Self::Partition(value) => Some(value.state_epoch),

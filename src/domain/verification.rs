@@ -11,10 +11,36 @@ const FIRST_SAMPLE: i64 = 1_000;
 /// Maximum number of offsets of a sample.
 const LARGEST_SAMPLE: i64 = 1_000_000;
 
+/// Earlier samples are remembered in this many stretches at most.
+const STRETCHES: usize = 16;
+
+/// Offsets of which `compared` were found equal.
+#[derive(Clone, Debug, PartialEq, Eq)]
+struct Stretch {
+    offsets: Range<i64>,
+    compared: i64,
+}
+
+impl Stretch {
+    /// The part inside `bounds`. Assumes that the offsets outside were the compared ones, so that the count is never too high.
+    fn inside(&self, bounds: &Range<i64>) -> Option<Self> {
+        let offsets = self.offsets.start.max(bounds.start)..self.offsets.end.min(bounds.end);
+        let outside = length(&self.offsets).saturating_sub(length(&offsets));
+        let compared = self.compared.saturating_sub(outside);
+        (compared > 0).then_some(Self { offsets, compared })
+    }
+}
+
+fn length(offsets: &Range<i64>) -> i64 {
+    offsets.end.saturating_sub(offsets.start).max(0)
+}
+
 /// The verified range of a partition: starts with the newest offsets and grows downwards with each sample.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Verified {
     equal: Option<Range<i64>>,
+    /// Earlier samples, by offset. They can overlap `equal`, but not each other.
+    earlier: Vec<Stretch>,
     /// Offsets of the next sample.
     count: i64,
 }
@@ -23,15 +49,54 @@ impl Default for Verified {
     fn default() -> Self {
         Self {
             equal: None,
+            earlier: Vec::new(),
             count: FIRST_SAMPLE,
         }
     }
 }
 
 impl Verified {
-    /// Up to this offset, exclusive, the copy is equal; `None` before the first comparison.
+    /// The end of the newest sample, exclusive; `None` before the first comparison.
     pub fn end_offset(&self) -> Option<i64> {
         self.equal.as_ref().map(|equal| equal.end)
+    }
+
+    /// How many of 10,000 offsets of `log` were found equal, rounded down.
+    pub fn share(&self, log: &Range<i64>) -> i16 {
+        let stretches = self.stretches().into_iter();
+        let inside = stretches.filter_map(|stretch| stretch.inside(log));
+        let compared: i128 = inside.map(|stretch| i128::from(stretch.compared)).sum();
+        let parts = (compared * 10_000).checked_div(length(log).into());
+        parts.and_then(|parts| parts.try_into().ok()).unwrap_or(0)
+    }
+
+    /// All compared offsets, without overlaps.
+    fn stretches(&self) -> Vec<Stretch> {
+        let Some(equal) = &self.equal else {
+            return Vec::new();
+        };
+        let inside = |bounds: Range<i64>| {
+            let earlier = self.earlier.iter();
+            earlier.filter_map(move |stretch| stretch.inside(&bounds))
+        };
+        let newest = Stretch {
+            offsets: equal.clone(),
+            compared: length(equal),
+        };
+        let below = inside(0..equal.start).chain([newest]);
+        below.chain(inside(equal.end..i64::MAX)).collect()
+    }
+
+    /// Remembers `equal` before a sample that does not touch it. Too many stretches cost precision, not memory.
+    fn set_aside(&mut self) {
+        self.earlier = self.stretches();
+        while self.earlier.len() > STRETCHES {
+            let oldest = self.earlier.remove(0);
+            if let Some(next) = self.earlier.first_mut() {
+                next.offsets.start = oldest.offsets.start;
+                next.compared = next.compared.saturating_add(oldest.compared);
+            }
+        }
     }
 
     /// The next offsets to compare in `log`. New records come first, then older ones. After the oldest it starts again with the newest.
@@ -52,12 +117,20 @@ impl Verified {
             let fitting = i64::try_from(fitting).unwrap_or(LARGEST_SAMPLE);
             self.count = fitting.clamp(1, LARGEST_SAMPLE);
         }
-        self.equal = Some(match self.equal.take() {
+        self.equal = Some(match self.equal.clone() {
             Some(equal) if sample.start == equal.end => equal.start..sample.end,
             Some(equal) if sample.end == equal.start => sample.start..equal.end,
-            _ => sample,
+            _ => {
+                self.set_aside();
+                sample
+            }
         });
     }
+}
+
+/// A [share](Verified::share) as a number from 0 to 1; `None` for -1.
+pub fn fraction(share: i16) -> Option<f64> {
+    (share >= 0).then(|| f64::from(share) / 10_000.0)
 }
 
 /// The read budget of the background verification, as a share of the mirrored bytes.
@@ -118,6 +191,31 @@ mod tests {
             verified.add(sample.clone(), offsets * SAMPLE_BYTES / 1_000);
             assert!(verified.end_offset().unwrap() >= sample.end);
         }
+    }
+
+    #[test]
+    fn the_share_counts_each_compared_offset_once() {
+        let mut verified = Verified::default();
+        for (sample, log, share) in [
+            (900..1_000, 0..1_000, 1_000),
+            (800..900, 0..1_000, 2_000),
+            // New records have come faster than the samples.
+            (1_900..2_000, 0..2_000, 1_500),
+            (850..1_900, 0..2_000, 6_000),
+            // The source has removed the records that were not compared.
+            (800..850, 800..2_000, 10_000),
+            // The next pass begins.
+            (1_900..2_000, 800..2_000, 10_000),
+        ] {
+            verified.add(sample.clone(), 1);
+            assert_eq!(verified.share(&log), share, "{sample:?}");
+        }
+        let mut verified = Verified::default();
+        for start in (0..100_000).step_by(100) {
+            verified.add(start..start + 1, 1);
+        }
+        assert_eq!(verified.share(&(0..100_000)), 100);
+        assert_eq!(verified.earlier.len(), STRETCHES);
     }
 
     #[test]

@@ -13,7 +13,7 @@ use super::appender::{
 use super::markers::Fillers;
 use super::partition::PartitionKey;
 use super::recorded::to;
-use super::{Alarm, Event, Mirror, alignment, cause_label};
+use super::{Alarm, Event, Mirror, cause_label};
 use crate::config::Acks;
 use crate::domain::append::{
     Answer, AppendFailure, AppendMachine, Comparison, Effect, FillAnswer, ResumeCause,
@@ -26,6 +26,7 @@ use crate::domain::types::ProducerId;
 use crate::kafka::cluster::{Lane, Side};
 use crate::kafka::connect::ConnectError;
 use crate::kafka::connection::{Connection, RequestError};
+use crate::verify::alignment;
 use crate::wire::error_code::ErrorCode;
 
 /// The number of lanes for each broker with acks=all. A connection then stands still until the followers have its batches, so more

@@ -4,12 +4,13 @@ use futures::FutureExt;
 use tokio::time::Instant;
 use tracing::debug;
 
-use super::partition::PartitionKey;
+use super::partition::{Partition, PartitionKey};
 use super::source_leader::FetcherKey;
-use super::{COMPARED_AT_ONCE, Event, Mirror, alignment};
+use super::{COMPARED_AT_ONCE, Event, Mirror};
 use crate::domain::append::{Comparison, producer_id};
 use crate::domain::partition::{Incomparable, Life};
 use crate::domain::types::LeaderEpoch;
+use crate::verify::alignment;
 
 /// The comparison with an empty copy reads no records, so more of them can share a round trip.
 const EMPTY_AT_ONCE: usize = 16;
@@ -25,6 +26,7 @@ impl Mirror {
     }
 
     pub(super) fn compare_next(&mut self) {
+        let mut due = Vec::new();
         for (pair, comparisons) in &mut self.to_compare {
             let at_once = |end| {
                 if end == 0 {
@@ -37,44 +39,48 @@ impl Mirror {
                 .waiting
                 .pop_front_if(|(_, _, end)| comparisons.running < at_once(*end))
             {
-                let partition = self
-                    .partitions
-                    .get(&key)
-                    .filter(|p| p.generation == generation);
-                let Some(partition) = partition else { continue };
-                let entry = self.topics.topics.get(&partition.name.topic);
-                comparisons.running = comparisons.running.saturating_add(1);
-                let question = alignment::Question {
-                    source: self.parts.source.clone(),
-                    destination: self.parts.destination.clone(),
-                    partition: partition.name.clone(),
-                    source_topic_id: partition.source_topic_id,
-                    destination_topic_id: partition.destination_topic_id,
-                    ours: (0..=partition.recorded.value.producer_generation)
-                        .map(|generation| producer_id(&self.name, &partition.name, generation))
-                        .collect(),
-                    destination_log_end_offset: end,
-                    mirrored_before: !partition.is_new(),
-                    shared: entry
-                        .map(|entry| entry.shared(partition.name.partition))
-                        .unwrap_or_default(),
-                    stops: partition.life.stop().is_some(),
-                    timeout: self.parts.request_timeout,
-                };
-                let pair = *pair;
-                self.asked.push(
-                    async move {
-                        let alignment = alignment::align(question).await;
-                        Event::Aligned {
-                            pair,
-                            key,
-                            generation,
-                            alignment,
-                        }
-                    }
-                    .boxed(),
-                );
+                let partition = self.partitions.get(&key);
+                if let Some(partition) = partition.filter(|p| p.generation == generation) {
+                    comparisons.running = comparisons.running.saturating_add(1);
+                    due.push((*pair, key, partition, end));
+                }
             }
+        }
+        for (pair, key, partition, end) in due {
+            let (question, generation) = (self.question(partition, end), partition.generation);
+            self.asked.push(
+                async move {
+                    let alignment = Box::pin(alignment::align(question)).await;
+                    Event::Aligned {
+                        pair,
+                        key,
+                        generation,
+                        alignment,
+                    }
+                }
+                .boxed(),
+            );
+        }
+    }
+
+    /// The comparison of a partition whose destination ends at `end`.
+    fn question(&self, partition: &Partition, end: i64) -> alignment::Question {
+        let shared = self.shared(partition);
+        alignment::Question {
+            source: self.parts.source.clone(),
+            destination: self.parts.destination.clone(),
+            partition: partition.name.clone(),
+            source_topic_id: partition.source_topic_id,
+            destination_topic_id: partition.destination_topic_id,
+            ours: (0..=partition.recorded.value.producer_generation)
+                .map(|generation| producer_id(&self.name, &partition.name, generation))
+                .collect(),
+            destination_log_end_offset: end,
+            mirrored_before: !partition.is_new(),
+            shared,
+            stopped_ends: self.stopped_ends(partition, shared.stopped_end() == Some(end)),
+            stops: partition.life.stop().is_some(),
+            timeout: self.parts.request_timeout,
         }
     }
 
@@ -91,8 +97,10 @@ impl Mirror {
                 self.to_compare.remove(&pair);
             }
         }
-        let partition = self.partitions.get_mut(&key);
-        let Some(partition) = partition.filter(|p| p.generation == generation) else {
+        let partition = self.partitions.get(&key);
+        let partition = partition.filter(|p| p.generation == generation);
+        let shared = partition.map(|partition| self.shared(partition));
+        let Some((shared, partition)) = shared.zip(self.partitions.get_mut(&key)) else {
             return;
         };
         let known = partition.life.incomparable();
@@ -112,6 +120,7 @@ impl Mirror {
                 if let Life::Aligning { unread, .. } = &mut partition.life {
                     *unread = agreed.unread;
                 }
+                partition.agreed(&self.name, shared, &agreed);
                 partition.queue.left_out = agreed.left_out;
                 partition.life.set_incomparable(None);
                 Ok(Comparison::Equal)

@@ -3,7 +3,6 @@
 use std::ops::Range;
 use std::time::Duration;
 
-use super::alignment::Alignment;
 use super::appender::{LaneKey, Produced};
 use super::filling::Trimmed;
 use super::markers::MarkerLane;
@@ -22,6 +21,7 @@ use crate::domain::types::{BrokerId, ProducerId};
 use crate::kafka::connect::ConnectError;
 use crate::kafka::connection::Connection;
 use crate::verify::PartitionReport;
+use crate::verify::alignment::Alignment;
 
 /// The result of a future in `Mirror::asked`.
 pub(super) enum Event {

@@ -212,7 +212,7 @@ impl Mirror {
             let wanted = Wanted {
                 partition: partition.name.clone(),
                 topic_id: partition.source_topic_id,
-                fetch_offset: reading.offset,
+                fetch_offset: partition.source_ends_at.unwrap_or(reading.offset),
                 current_leader_epoch: partition.source.epoch,
                 last_fetched_epoch: reading.epoch,
                 partition_max_bytes: number(partition_bytes),
@@ -408,6 +408,18 @@ impl Mirror {
         let Some(partition) = self.partitions.get_mut(&key) else {
             return false;
         };
+        if let Some(end) = partition.source_ends_at
+            && [ErrorCode::NONE, ErrorCode::OFFSET_OUT_OF_RANGE].contains(&fetched.error_code)
+            && (fetched.high_watermark > end
+                || fetched.diverging.is_some()
+                || !fetched.error_code.is_none())
+        {
+            // The source has gone on where the destination has a control record. Only a comparison shows whether both still agree.
+            if partition.machine.is_positioned() && partition.life.copies() {
+                self.look_anew(key);
+            }
+            return false;
+        }
         if !fetched.error_code.is_none() {
             self.fetch_refused(key, offset, fetched.error_code);
             return false;

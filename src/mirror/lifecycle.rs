@@ -186,6 +186,7 @@ impl Mirror {
 
     /// Queues the write of a state. Its effect follows after the write. A later write replaces one that has not been sent.
     pub(super) fn save(&mut self, key: PartitionKey, write: PartitionWrite) {
+        let write = self.with_history(key, write);
         if let Some(partition) = self.partitions.get_mut(&key) {
             let wanted = &mut partition.recorded.wanted;
             *wanted = Some(write.in_place_of(wanted.take().unwrap_or_default()));

@@ -9,7 +9,6 @@
 //! `Mirror::asked`, and its answer is an `Event`. So a slow broker delays only its own partitions, and no partition needs a lock. The tasks
 //! of the connections move the bytes. For each batch, this task reads a header, computes two checksums and moves a few pointers.
 
-mod alignment;
 mod appender;
 mod appending;
 mod backlog;
@@ -19,6 +18,7 @@ mod comparing;
 mod events;
 mod fetching;
 mod filling;
+mod history;
 mod joining;
 mod leaving;
 mod lifecycle;

@@ -12,6 +12,7 @@ use super::recorded::{Recorded, Wish};
 use super::shortfall::LeftBehind;
 use super::source_leader::SourceLeader;
 use crate::domain::append::{AppendConfig, AppendMachine};
+use crate::domain::history::{OwnRound, behind_stop};
 use crate::domain::lag::UpToDate;
 use crate::domain::partition::{Failure, Life, Logs, Progress, Trim, Undecided};
 use crate::domain::read_only::LIFTING;
@@ -58,6 +59,9 @@ pub(super) struct Partition {
     /// The broker whose lane lists the partition as ready to send. Entries in the lanes of earlier leaders are void.
     pub(super) listed_at: Option<BrokerId>,
     pub(super) logs: Logs,
+    pub(super) own: OwnRound,
+    /// The end of the source's log, while the destination is ahead by the control records of a stop. The source's next batch ends the wait.
+    pub(super) source_ends_at: Option<i64>,
     /// When the source last answered a fetch of the partition, or, during a stop, a question about it.
     pub(super) source_heard_at: Instant,
     /// The last time at which the destination had everything that the source had decided.
@@ -100,6 +104,8 @@ impl Partition {
             refusal: None,
             listed_at: None,
             logs: Logs::default(),
+            own: OwnRound::default(),
+            source_ends_at: None,
             source_heard_at: Instant::now(),
             up_to_date: UpToDate::new(Instant::now()),
             motion: Progress::new(Instant::now()),
@@ -179,6 +185,7 @@ impl Partition {
         if let Some(stop) = self.life.stop_mut() {
             stop.resumed();
         }
+        self.note_position(cursor);
         let filled = self.queue.position(cursor);
         self.metrics.offsets_filled.inc_by(filled);
     }
@@ -196,6 +203,7 @@ impl Partition {
             stop.acknowledged(end_offset);
         }
         let counted = self.queue.acknowledge(end_offset);
+        self.note_end(end_offset);
         let metrics = &self.metrics;
         if self.life.prefix().is_some() {
             let filled = counted.filled.saturating_add(counted.records);
@@ -324,7 +332,12 @@ impl Partition {
             state,
             reason: self
                 .waits_for(now, source)
-                .or_else(|| self.recorded.value.doubts.words()),
+                .or_else(|| self.recorded.value.doubts.words())
+                .or_else(|| {
+                    self.source_ends_at
+                        .filter(|_| self.life.copies())
+                        .map(behind_stop)
+                }),
             retry_attempt: self.attempts,
             next_retry_seconds: failure.and_then(Failure::retry_at).map(seconds_to),
             permanent: match failure {
@@ -363,6 +376,8 @@ pub(super) struct Verification {
     pub(super) running: bool,
     /// Offsets that differed. They are compared once more before the partition is FAILED.
     pub(super) differed: Option<Range<i64>>,
+    /// The second read of `differed` has failed, and is not repeated before this time.
+    pub(super) not_before: Option<Instant>,
     /// When offsets were last found equal.
     pub(super) equal_at: Option<Instant>,
 }

@@ -11,7 +11,6 @@ use futures::future::BoxFuture;
 use tokio::sync::{mpsc, watch};
 use tokio_util::sync::CancellationToken;
 
-use super::alignment::{Agreed, Alignment};
 use super::markers::MarkerLane;
 use super::partition::{Partition, PartitionKey};
 use super::queue::Queued;
@@ -33,6 +32,7 @@ use crate::kafka::contact::Contact;
 use crate::kafka::fetcher::{FetchOutcome, Fetched, Fetcher};
 use crate::kafka::group::{GroupHandle, Membership};
 use crate::metrics::Metrics;
+use crate::verify::alignment::{Agreed, Alignment};
 use crate::wire::batch::RawBatch;
 use crate::wire::empties::Empties;
 use crate::wire::error_code::ErrorCode;
@@ -276,6 +276,8 @@ impl Rig {
             key,
             generation,
             alignment: Alignment::Equal(Agreed {
+                destination_log_end_offset: end,
+                source_ends_at: None,
                 source_epoch: LeaderEpoch(1),
                 source_log_start_offset: 0,
                 destination_log_start_offset: 0,

@@ -231,7 +231,13 @@ impl Mirror {
         let Some(stop) = partition.life.stop_mut().filter(|stop| stop.copies()) else {
             return;
         };
+        let behind_stop = partition.source_ends_at;
         match ends {
+            Ok(ends) if behind_stop.is_some_and(|end| ends.high_watermark > end) => {
+                let reason = "the source has a record where the destination has the control record of an earlier stop";
+                partition.differs_from = behind_stop;
+                self.stop_without_the_rest(key, reason.to_owned());
+            }
             Ok(ends) => {
                 partition.source_heard_at = Instant::now();
                 stop.source_answered(ends, partition.machine.is_positioned(), Instant::now());

@@ -21,6 +21,9 @@ const FETCH_BYTES: i32 = 256 << 10;
 /// If a partition cannot be read for this long, it is compared later.
 const PATIENCE: Duration = Duration::from_secs(30);
 
+/// The pause after a failed second read of offsets that differed. Other partitions have their turn meanwhile.
+const READ_AGAIN: Duration = Duration::from_secs(10);
+
 /// The comparisons of all partitions of a mirror.
 #[derive(Debug, Default)]
 pub(super) struct Verifying {
@@ -33,7 +36,8 @@ pub(super) struct Verifying {
 impl Partition {
     /// The offsets that both clusters have, if the partition can be compared now.
     fn comparable(&self) -> Option<Range<i64>> {
-        let is_idle = self.is_copied() && !self.verification.running;
+        let waits = self.verification.not_before > Some(Instant::now());
+        let is_idle = self.is_copied() && !self.verification.running && !waits;
         self.logs.common().filter(|_| is_idle)
     }
 }
@@ -85,7 +89,8 @@ impl Mirror {
     }
 
     fn verify(&mut self, key: PartitionKey, offsets: Range<i64>, now: Instant) {
-        let Some(partition) = self.partitions.get_mut(&key) else {
+        let shared = self.partitions.get(&key).map(|one| self.shared(one));
+        let Some((shared, partition)) = shared.zip(self.partitions.get_mut(&key)) else {
             return;
         };
         let topic_id = partition.destination_topic_id;
@@ -118,7 +123,7 @@ impl Mirror {
         let generation = partition.generation;
         // This runs in a task of its own, because the mirror's task must not wait while records are decompressed and compared.
         let mut comparing = JoinSet::new();
-        comparing.spawn(sample.compare());
+        comparing.spawn(sample.compare_with_history(shared));
         self.asked.push(
             async move {
                 Event::Verified {
@@ -149,16 +154,28 @@ impl Mirror {
         let (topic, index) = (&name.topic, name.partition);
         let verification = &mut partition.verification;
         verification.running = false;
-        let differed_before = verification.differed.take().is_some();
-        let Some(report) = report.filter(|_| partition.generation == generation) else {
+        let report = report.filter(|_| partition.generation == generation);
+        // A difference stays until a read has confirmed or disproved it.
+        let is_read =
+            |report: &PartitionReport| !matches!(report.outcome, Outcome::Unreadable { .. });
+        let differed_before = verification.differed.is_some();
+        if report.as_ref().is_some_and(is_read) {
+            verification.differed = None;
+        } else if differed_before {
+            verification.not_before = Some(Instant::now() + READ_AGAIN);
+        }
+        let Some(report) = report else {
             return;
         };
         let difference = match report.outcome {
             Outcome::Equal => {
-                let compared = report.compared.map(|found| found.start..found.end);
-                verification
-                    .verified
-                    .add(compared.unwrap_or(offsets), bytes);
+                let compared = report
+                    .compared
+                    .map_or(offsets, |found| found.start..found.end);
+                if compared.is_empty() {
+                    return;
+                }
+                verification.verified.add(compared, bytes);
                 verification.equal_at = Some(Instant::now());
                 if let Some(offset) = verification.verified.end_offset() {
                     let seconds = (self.parts.wall_clock_ms)() / 1_000;
@@ -191,5 +208,35 @@ impl Mirror {
             side(difference.destination),
         );
         self.fail(key, "diverged", reason, Cause::Permanent);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::domain::state::PartitionState;
+    use crate::mirror::rig::Rig;
+    use crate::verify::Difference;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_difference_outlasts_a_second_read_that_fails() {
+        let mut rig = Rig::new();
+        let key = rig.mirroring(10);
+        let different = || Outcome::Different(Difference::default());
+        let unreadable = Outcome::Unreadable {
+            reason: "no leader".to_owned(),
+        };
+        for (outcome, state) in [
+            (different(), PartitionState::Mirroring),
+            (unreadable, PartitionState::Mirroring),
+            (different(), PartitionState::Failed),
+        ] {
+            let partition = rig.partition(key);
+            let report = PartitionReport::new(&partition.name, outcome);
+            let generation = partition.generation;
+            rig.mirror.verified(key, generation, 0..10, Some(report));
+            assert_eq!(rig.partition(key).verification.differed, Some(0..10));
+            assert_eq!(rig.partition(key).state(), state);
+        }
     }
 }

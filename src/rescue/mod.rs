@@ -4,7 +4,7 @@
 //! The rescue topic has the same partitions. Its last record says how far a partition was saved, so that another process continues after a
 //! crash. A record is saved once, because the appender knows the end of each rescue partition.
 
-mod difference;
+mod logs;
 mod topic;
 mod writer;
 
@@ -15,7 +15,7 @@ use std::time::Duration;
 use futures::{StreamExt, TryStreamExt, stream};
 use tokio::sync::OnceCell;
 
-use self::difference::{Ends, Sides};
+use self::logs::{Ends, Sides};
 pub(crate) use self::topic::create_rescue_topic;
 use self::writer::Writer;
 use crate::domain::append::AppendFailure;
@@ -159,7 +159,7 @@ impl Rescue {
         })
     }
 
-    /// Saves all partitions, each from its first different offset. `differs_at` has the offsets that are known to differ. Goes over the ends of
+    /// Saves all partitions, each from its offset in `differs_at`, or from its log start if it has none there. Goes over the ends of
     /// the logs again until nobody writes any more. Returns the number of saved records. All of them are replicated then. Without such
     /// records there is no rescue topic.
     ///
@@ -172,14 +172,8 @@ impl Rescue {
             let pass = stream::iter(0..self.parts.partitions).map(async |index| {
                 let partition = self.partition(index);
                 let ends = self.sides.ends(&partition).await?;
-                let from = match done.get(&index) {
-                    Some(end) => *end,
-                    None => {
-                        let known = differs_at.get(&index).copied().unwrap_or(i64::MAX);
-                        let found = self.sides.first_difference(&partition, &ends).await?;
-                        found.min(known)
-                    }
-                };
+                let from = done.get(&index).or_else(|| differs_at.get(&index));
+                let from = from.copied().unwrap_or(ends.destination_start);
                 let saved = self.save(&partition, &ends, from).await?;
                 Ok::<_, RescueError>((index, ends.destination_end, saved))
             });

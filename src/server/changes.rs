@@ -177,12 +177,37 @@ impl MirrorService {
         }
     }
 
-    /// The named topics, and those topics of the state topic that match a pattern.
+    /// Stopped topics that the mirror selects, but leaves to their clients until a `start`. The mirror has no record of them.
+    fn left_to_clients(&self, mirror: &Arc<str>) -> Vec<Arc<str>> {
+        let model = self.inner.states.model();
+        let status = (self.inner.status)();
+        let shown = status.mirrors.iter().filter(|one| *one.name == **mirror);
+        let refused = shown.flat_map(|one| &one.topic_errors);
+        let refused = refused.map(|error| Arc::clone(&error.topic));
+        let mut topics = model.left_topics(mirror);
+        topics.extend(refused.filter(|topic| self.is_given_up(mirror, topic)));
+        let configured = self.configured(mirror);
+        topics.retain(|topic| {
+            configured
+                .as_ref()
+                .is_some_and(|one| one.filter.matches(topic))
+        });
+        topics
+    }
+
+    /// True if another mirror, or a deleted one, has stopped the topic, and this mirror has not begun with it.
+    fn is_given_up(&self, mirror: &Arc<str>, topic: &Arc<str>) -> bool {
+        let model = self.inner.states.model();
+        model.stopped_by(mirror, topic).is_some() || model.left_by(mirror, topic, None).is_some()
+    }
+
+    /// The named topics, and the topics that match a pattern: those of the state topic, and `more`.
     fn matching(
         &self,
         mirror: &Arc<str>,
         names: Vec<Arc<str>>,
         patterns: &[Arc<str>],
+        more: Vec<Arc<str>>,
     ) -> Result<Vec<Arc<str>>, Failure> {
         let mut all: BTreeSet<Arc<str>> = names.into_iter().collect();
         let mut matcher = NamePatterns::default();
@@ -193,7 +218,8 @@ impl MirrorService {
         }
         if !patterns.is_empty() {
             let known = self.inner.states.model().topics(mirror);
-            all.extend(known.into_keys().filter(|name| matcher.matches(name)));
+            let known = known.into_keys().chain(more);
+            all.extend(known.filter(|name| matcher.matches(name)));
         }
         Ok(all.into_iter().collect())
     }
@@ -214,7 +240,8 @@ impl MirrorService {
             .topics
             .iter()
             .map(|topic| Arc::clone(&topic.topic_name));
-        let topics = self.matching(&mirror, names.collect(), &request.include_patterns)?;
+        let left = self.left_to_clients(&mirror);
+        let topics = self.matching(&mirror, names.collect(), &request.include_patterns, left)?;
         let remembered = self.inner.states.model().mirror(&mirror);
         if topics.is_empty() && remembered.is_none_or(|mirror| mirror.deleting) {
             return Err(refused(&Refusal::NotBegun));
@@ -242,12 +269,7 @@ impl MirrorService {
             }
         }
         if !to_change.is_empty() {
-            let model = self.inner.states.model();
-            let is_given_up = |topic: &&Arc<str>| {
-                let stopped_by = model.stopped_by(&mirror, topic);
-                let stopped_by = stopped_by.or_else(|| model.left_by(&mirror, topic, None));
-                stopped_by.is_some()
-            };
+            let is_given_up = |topic: &&Arc<str>| self.is_given_up(&mirror, topic);
             let mut given_up: Vec<Arc<str>> =
                 to_change.iter().filter(is_given_up).cloned().collect();
             let mut changed = self.change(&request, to_change, TopicChange::Start).await?;
@@ -281,7 +303,7 @@ impl MirrorService {
         request: StopMirrorTopicsRequest,
     ) -> Result<Vec<MirrorTopicResult>, Failure> {
         let (mirror, named) = (&request.mirror_name, names(&request.topics));
-        let topics = self.matching(mirror, named, &request.patterns)?;
+        let topics = self.matching(mirror, named, &request.patterns, Vec::new())?;
         self.change(&request, topics, TopicChange::Stop).await
     }
 

@@ -2,14 +2,18 @@
 //!
 //! Reads the ends of the destination before those of the source: a mirror at work then never seems to be ahead.
 
+pub(crate) mod alignment;
 mod cleaned;
+mod compared;
 mod ends;
+mod foresight;
 mod partition;
 mod pass;
 mod report;
 mod sample;
 mod sides;
 mod surplus;
+mod uncompared;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 use std::sync::Arc;
@@ -25,8 +29,9 @@ pub use self::report::{Difference, LogRange, Outcome, PartitionReport, VerifyRep
 pub use self::sample::Sample;
 use self::sides::Sides;
 pub use self::surplus::{BothTopics, NoSurplus, Surplus};
+use crate::domain::align::Shared;
 use crate::domain::error_chain::chain;
-use crate::domain::types::TopicPartition;
+use crate::domain::types::{TopicId, TopicPartition};
 use crate::kafka::admin::{AdminError, describe_configs};
 use crate::kafka::cluster::{Cluster, ClusterError, Lane, Metadata, TopicMetadata, Topics};
 use crate::kafka::connect::ConnectError;
@@ -134,6 +139,23 @@ pub async fn verify(
     options: &VerifyOptions,
     progress: &Arc<Progress>,
 ) -> Result<VerifyReport, VerifyError> {
+    let unknown = |_: &TopicPartition, _| Shared::default();
+    verify_with_history(source, destination, wanted, &unknown, options, progress).await
+}
+
+/// The history of a partition, by the ids of its source topic and its destination topic.
+pub(crate) type HistoryOf<'a> =
+    &'a (dyn Fn(&TopicPartition, (TopicId, TopicId)) -> Shared + Send + Sync);
+
+/// Like [`verify`]. Aborted transactions and retention of a time when the destination was an ordinary topic are no difference.
+pub(crate) async fn verify_with_history(
+    source: &Cluster,
+    destination: &Cluster,
+    wanted: &(dyn Fn(&str) -> bool + Send + Sync),
+    history: HistoryOf<'_>,
+    options: &VerifyOptions,
+    progress: &Arc<Progress>,
+) -> Result<VerifyReport, VerifyError> {
     let started = Instant::now();
     let (theirs, ours) = tokio::try_join!(
         source.refresh(Topics::All),
@@ -179,6 +201,7 @@ pub async fn verify(
                         progress: Arc::clone(progress),
                     },
                     sample: None,
+                    shared: history(tp, (source_id, destination_id)),
                     compacted: compacted.contains(&tp.topic),
                     source_ends,
                     destination_ends,

@@ -4,9 +4,11 @@ use super::ends::Ends;
 use super::pass::{Counted, MISSING, Pass, SURPLUS, Unread};
 use super::report::{Difference, LogRange, Outcome, PartitionReport};
 use super::sides::{Sides, ends_of};
+use crate::domain::align::Shared;
 use crate::domain::error_chain::chain;
 use crate::kafka::cluster::Side;
 use crate::kafka::comparer::Comparer;
+use crate::kafka::cursor::Cursor;
 use crate::kafka::visible::ReadError;
 use crate::kafka::words::describe;
 
@@ -19,6 +21,7 @@ pub(super) struct Job {
     pub(super) sides: Sides,
     /// Compare only these offsets.
     pub(super) sample: Option<LogRange>,
+    pub(super) shared: Shared,
     pub(super) compacted: bool,
     pub(super) source_ends: Ends,
     pub(super) destination_ends: Ends,
@@ -175,7 +178,10 @@ impl Job {
         let sides = &self.sides;
         let mut comparer = Comparer::new(self.compacted);
         report.lag_offsets = plan.lag_offsets;
-        let mut pass = Pass::new(sides, plan.range, false);
+        // Aborted records of the destination's own clients are no difference. A committed read ends at an open transaction.
+        let committed = plan.range.start < self.shared.written_by_clients_below()
+            && self.destination_ends.last_stable >= plan.range.end;
+        let mut pass = Pass::new(sides, plan.range, committed);
         let difference = pass.run(&mut comparer, counted).await;
         report.records = pass.records;
         report.bytes = pass.source.bytes;
@@ -191,11 +197,16 @@ impl Job {
                 Err(_) => pass.source.position().min(pass.destination.position()),
             },
         });
-        let transactional = pass.destination.transactional;
+        let transactional = pass.destination.transactional && !committed;
         drop(pass);
         let lacking = self.lacking(&mut comparer, plan.range.end);
         let mut difference = earlier(difference?, lacking.await?);
-        if let Some(starts) = plan.late_start {
+        let is_own_retention = |starts: &i64| *starts <= self.shared.removable_below();
+        if let Some(starts) = plan.late_start.filter(is_own_retention) {
+            report.notes.push(format!(
+                "the destination's log starts at {starts}: its own retention removed the records below while it was not mirrored"
+            ));
+        } else if let Some(starts) = plan.late_start {
             difference = Some(Difference {
                 offset: report.source.map(|range| {
                     let asked = self.sample.map_or(range.start, |sample| sample.start);
@@ -236,9 +247,30 @@ impl Job {
                 reason: "so many keys of this compacted topic are on one side only that they cannot all be checked"
                     .to_owned(),
             },
+            None if report.records == 0 && self.sample.is_none() && self.has_records().await? => {
+                Outcome::Uncertain {
+                    reason: "no record was compared: the compared offsets have no record on both sides".to_owned(),
+                }
+            }
             None => Outcome::Equal,
         };
         Ok(())
+    }
+
+    /// True if consumers get a record from one of both logs.
+    async fn has_records(&self) -> Result<bool, Unread> {
+        for (side, ends) in [
+            (Side::Source, self.source_ends),
+            (Side::Destination, self.destination_ends),
+        ] {
+            let (start, end) = (ends.log_start, ends.last_stable);
+            let reader = self.sides.reader(side, LogRange { start, end }, true);
+            let first = Cursor::new(Some(reader.sparing())).offset().await;
+            if first.map_err(|error| Unread { side, error })?.is_some() {
+                return Ok(true);
+            }
+        }
+        Ok(false)
     }
 
     /// Finds the first record that a side of a compacted topic lacks for good: behind the range it has no later record of the key. Reads the

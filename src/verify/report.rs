@@ -78,7 +78,7 @@ pub struct PartitionReport {
 }
 
 impl PartitionReport {
-    pub(super) fn new(tp: &TopicPartition, outcome: Outcome) -> Self {
+    pub(crate) fn new(tp: &TopicPartition, outcome: Outcome) -> Self {
         Self {
             topic: Arc::clone(&tp.topic),
             partition: tp.partition,

@@ -6,6 +6,7 @@ use super::partition::Job;
 use super::report::{LogRange, Outcome, PartitionReport};
 use super::sides::{Sides, ends_of};
 use super::{Progress, VerifyOptions, compacted_topics};
+use crate::domain::align::Shared;
 use crate::domain::types::{TopicId, TopicPartition};
 use crate::kafka::cluster::Cluster;
 
@@ -31,6 +32,11 @@ pub struct Sample {
 impl Sample {
     /// Compares these offsets, as far as both logs have them. An error becomes the outcome.
     pub async fn compare(self) -> PartitionReport {
+        self.compare_with_history(Shared::default()).await
+    }
+
+    /// Like [`Sample::compare`], for a destination that may have been an ordinary topic before.
+    pub(crate) async fn compare_with_history(self, shared: Shared) -> PartitionReport {
         let sides = Sides {
             source: self.source,
             destination: self.destination,
@@ -53,6 +59,7 @@ impl Sample {
         };
         let job = Job {
             sample: Some(self.offsets),
+            shared,
             compacted: false,
             source_ends,
             destination_ends,

@@ -1,5 +1,5 @@
-//! Finds the end of a destination log that the source does not have: everything behind the last offset up to which both logs are equal. Must
-//! not change the log.
+//! Finds the end of a destination log that the source does not have: everything behind the last offset up to which both logs are equal. A
+//! truncation cuts there, and a rescue begins there. Must not change the log.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -8,6 +8,7 @@ use super::cleaned::{Beginning, lower};
 use super::pass::Unread;
 use super::report::LogRange;
 use super::sides::{Sides, ends_of};
+use super::uncompared::Uncompared;
 use super::{Progress, VerifyOptions, add_compacted};
 use crate::domain::align::Shared;
 use crate::domain::error_chain::chain;
@@ -20,7 +21,7 @@ use crate::kafka::words::same;
 /// The end of a log that only the destination has.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Surplus {
-    /// The first offset of the first batch that the source does not have.
+    /// The first offset of the first batch that the source does not have. Below the log start if the copy must begin lower.
     pub from: i64,
     /// The next offset of the destination's log.
     pub end: i64,
@@ -68,7 +69,38 @@ impl BothTopics<'_> {
         shared: Shared,
         options: VerifyOptions,
     ) -> Result<Option<Surplus>, NoSurplus> {
-        let sides = Sides {
+        let sides = self.sides(partition, options);
+        let surplus = search(&logs(&sides, shared).await?).await?;
+        Ok((surplus.from < surplus.end).then_some(surplus))
+    }
+
+    /// The first offset at which the destination can have a record that the source never had; the end of its log if it has none.
+    ///
+    /// # Errors
+    /// See [`NoSurplus`].
+    pub async fn own_from(
+        self,
+        partition: &TopicPartition,
+        shared: Shared,
+        options: VerifyOptions,
+    ) -> Result<i64, NoSurplus> {
+        let sides = self.sides(partition, options);
+        Ok(search(&logs(&sides, shared).await?).await?.own_from)
+    }
+
+    /// The first offset below the source's log start at which the destination has a record that the history does not show as copied.
+    pub(crate) async fn not_copied_from(
+        self,
+        partition: &TopicPartition,
+        shared: Shared,
+        options: VerifyOptions,
+    ) -> Result<Option<i64>, NoSurplus> {
+        let sides = self.sides(partition, options);
+        Ok(logs(&sides, shared).await?.own_from().await?)
+    }
+
+    fn sides(self, partition: &TopicPartition, options: VerifyOptions) -> Sides {
+        Sides {
             source: self.source.clone(),
             destination: self.destination.clone(),
             partition: partition.clone(),
@@ -76,51 +108,83 @@ impl BothTopics<'_> {
             destination_id: self.destination_id,
             options,
             progress: Arc::new(Progress::default()),
-        };
-        let destination = ends_of(&sides.destination, &sides).await;
-        let destination = destination.map_err(NoSurplus)?;
-        let source = ends_of(&sides.source, &sides).await;
-        let source = source.map_err(NoSurplus)?;
-        let end = source.last_stable.min(destination.last_stable);
-        let first = source.log_start.max(destination.log_start);
-        let range = |start, end| LogRange { start, end };
-        let committed = shared.from_destination;
-        let compacted = is_compacted(&sides).await?;
-        let window = range(shared.compared_from(first, end), end);
-        let start = proof_start(
-            sides.reader(Side::Destination, window, committed),
-            shared.below,
-        )
-        .await;
-        let start = start.map_err(Unread::destination)?;
-        let mut fork = fork(&sides, range(start, end), shared, compacted).await?;
-        if fork < shared.below.min(end) {
-            // A side has lost records since, so the logs can differ earlier.
-            let unknown = Shared { below: 0, ..shared };
-            fork = self::fork(&sides, range(first, end), unknown, compacted).await?;
         }
-        // Without its end, a transaction would stay open for ever.
-        let from = fork.min(destination.last_stable);
-        let end = destination.high_watermark;
-        let mut surplus = counted(&sides, range(from, end)).await?;
-        if compacted && first < surplus.from {
-            let beginning = Beginning {
-                sides: &sides,
-                replicas: &replicas(&sides).await?,
-                range: range(first, surplus.from),
-                source_end: source.last_stable,
-                committed,
-            };
-            if let Some(own_from) = Box::pin(beginning.damage()).await? {
-                surplus = Surplus {
-                    own_from,
-                    is_cleaned: true,
-                    ..counted(&sides, range(destination.log_start, end)).await?
-                };
-            }
-        }
-        Ok((surplus.from < end).then_some(surplus))
     }
+}
+
+/// Reads the ends of both logs.
+async fn logs(sides: &Sides, shared: Shared) -> Result<Uncompared<'_>, NoSurplus> {
+    let destination = ends_of(&sides.destination, sides).await;
+    let source = ends_of(&sides.source, sides).await;
+    Ok(Uncompared {
+        sides,
+        shared,
+        source: source.map_err(NoSurplus)?,
+        destination: destination.map_err(NoSurplus)?,
+    })
+}
+
+/// The end that only the destination has. It can be empty.
+async fn search(logs: &Uncompared<'_>) -> Result<Surplus, NoSurplus> {
+    let Uncompared {
+        sides,
+        shared,
+        source,
+        destination,
+    } = *logs;
+    let range = |start, end| LogRange { start, end };
+    let first = source.log_start.max(destination.log_start);
+    let end = source.last_stable.min(destination.last_stable);
+    let compacted = is_compacted(sides).await?;
+    // In a compacted log, no difference shows that a side has lost its tail and got other records.
+    let below = match compacted {
+        true => logs.copied_end().await?,
+        false => shared.below,
+    };
+    let window = range(Shared { below, ..shared }.compared_from(first, end), end);
+    let committed = first < shared.written_by_clients_below();
+    let shared_records = sides.reader(Side::Destination, window, committed);
+    let start = proof_start(shared_records, below).await;
+    let start = start.map_err(Unread::destination)?;
+    let mut found = fork(sides, range(start, end), below, committed, compacted).await?;
+    if found.offset < below.min(end) || !found.is_proved && !compacted && start > first {
+        // A side has lost records since, so the logs can differ earlier.
+        found = fork(sides, range(first, end), 0, committed, compacted).await?;
+    }
+    // Without its end, a transaction would stay open for ever.
+    let mut from = found.offset.min(destination.last_stable);
+    if !found.is_proved
+        && let Some(offset) = logs.own_from().await?
+    {
+        from = from.min(offset);
+    }
+    let whole = range(destination.log_start, destination.high_watermark);
+    let mut surplus = counted(sides, whole, from).await?;
+    if destination.log_start > source.log_start.max(shared.removable_below()) {
+        // The source has records that the destination never had, or has lost. Only an empty log can take them.
+        return Ok(Surplus {
+            own_from: surplus.own_from,
+            ..counted(sides, whole, source.log_start).await?
+        });
+    }
+    if compacted && first < surplus.from {
+        let beginning = Beginning {
+            sides,
+            replicas: &replicas(sides).await?,
+            range: range(first, surplus.from),
+            source_end: source.last_stable,
+            committed,
+        };
+        if let Some(own_from) = Box::pin(beginning.damage()).await? {
+            surplus = Surplus {
+                // The source had the records that were copied, although its cleaner has removed them.
+                own_from: own_from.max(below).min(from),
+                is_cleaned: true,
+                ..counted(sides, whole, whole.start).await?
+            };
+        }
+    }
+    Ok(surplus)
 }
 
 /// True if a cluster compacts the topic.
@@ -151,16 +215,17 @@ async fn replicas(sides: &Sides) -> Result<Vec<BrokerId>, NoSurplus> {
     replicas.ok_or_else(|| NoSurplus(format!("the destination does not list {partition}")))
 }
 
-/// Counts the destination's records in `range`, and extends the range to whole batches.
-async fn counted(sides: &Sides, range: LogRange) -> Result<Surplus, Unread> {
+/// Counts the records of the destination's `log` from the offset `from` on, and extends the range to whole batches.
+async fn counted(sides: &Sides, log: LogRange, from: i64) -> Result<Surplus, Unread> {
     let mut surplus = Surplus {
-        from: range.start,
-        end: range.end,
+        from,
+        end: log.end,
         records: 0,
-        own_from: range.start,
+        own_from: from,
         is_cleaned: false,
     };
-    let mut reader = sides.reader(Side::Destination, range, false);
+    let start = from.max(log.start);
+    let mut reader = sides.reader(Side::Destination, LogRange { start, ..log }, false);
     while let Some(batch) = reader.next().await.map_err(Unread::destination)? {
         surplus.from = surplus.from.min(batch.base_offset);
         let records = u64::try_from(batch.records.len()).unwrap_or(u64::MAX);
@@ -169,34 +234,45 @@ async fn counted(sides: &Sides, range: LogRange) -> Result<Surplus, Unread> {
     Ok(surplus)
 }
 
+/// The place at which two logs part.
+#[derive(Clone, Copy, Debug)]
+struct Fork {
+    offset: i64,
+    /// Both logs have an equal record below it. So they have a common beginning.
+    is_proved: bool,
+}
+
 /// The first offset of `range` at which consumers see a difference, else its end. In a compacted log, a record on one side only is no
-/// difference up to the last batch that both logs have: the cleaner of the other side has removed it.
+/// difference up to the last batch that both logs have, or up to `common_end`: the cleaner of the other side has removed it.
 async fn fork(
     sides: &Sides,
     range: LogRange,
-    shared: Shared,
+    mut common_end: i64,
+    committed: bool,
     compacted: bool,
-) -> Result<i64, Unread> {
+) -> Result<Fork, Unread> {
     let log = |side, committed| Cursor::new(Some(sides.reader(side, range, committed).sparing()));
     let mut source = log(Side::Source, true);
-    let mut destination = log(Side::Destination, shared.from_destination);
-    let (mut common_end, mut fork) = (shared.below, None);
-    loop {
+    let mut destination = log(Side::Destination, committed);
+    let (mut fork, mut is_proved) = (None, false);
+    let last = loop {
         let theirs = source.offset().await.map_err(Unread::source)?;
         let ours = destination.offset().await.map_err(Unread::destination)?;
         let Some(offset) = lower(theirs, ours) else {
-            return Ok(fork.unwrap_or(range.end));
+            break range.end;
         };
         let theirs = source.at(offset).await.map_err(Unread::source)?;
         let ours = destination.at(offset).await.map_err(Unread::destination)?;
         match theirs.zip(ours) {
             Some((theirs, ours)) if same(&theirs, &ours) => {
                 common_end = common_end.max(destination.batch_end().unwrap_or(offset));
-                fork = None;
+                (fork, is_proved) = (None, true);
             }
             None if compacted && offset < common_end => {}
             None if compacted => fork = lower(fork, Some(offset)),
-            _ => return Ok(fork.unwrap_or(offset)),
+            _ => break offset,
         }
-    }
+    };
+    let offset = fork.unwrap_or(last);
+    Ok(Fork { offset, is_proved })
 }

@@ -11,6 +11,7 @@ pub mod encode;
 pub mod error_code;
 pub mod frame;
 mod group_record;
+pub mod history_record;
 pub mod join;
 pub mod mirror_rpc;
 pub mod recode;

@@ -9,6 +9,7 @@ use thiserror::Error;
 
 use super::bounded::{DecodeError, EncodeError, Reader, Writer};
 use super::group_record::{self, COMMITS, CONFIGS, INHERITED};
+use super::history_record::{HistoryFields, PartitionHistoryFields};
 use super::schema::{Field, Layout, wire_struct};
 use crate::domain::acls::{AclRule, Operation, PatternType, Permission, ResourceType};
 use crate::domain::state::{DesiredState, PartitionState};
@@ -25,6 +26,7 @@ const TOPIC: i16 = 3;
 const MIRROR: i16 = 4;
 const COPIED_ACL: i16 = 5;
 const STOPPED_TOPIC: i16 = 6;
+const HISTORY: i16 = 7;
 
 /// The version of every value that is written here.
 const VERSION: i16 = 0;
@@ -39,7 +41,7 @@ const VALUE: Layout = Layout {
 };
 
 wire_struct! {
-    /// Key of the types 1 and 2.
+    /// Key of the types 1, 2 and 7.
     pub struct PartitionKey {
         /// The mirror.
         mirror_name: Arc<str> [0..],
@@ -179,6 +181,8 @@ wire_struct! {
         2 => last_round_made: bool [0..],
         /// The topic with the records that only the destination had.
         3 => rescue_topic: Option<Arc<str>> [0..],
+        /// The records in the rescue topic are not deleted or cut yet.
+        4 => rescue_is_open: bool [0..],
     }
 }
 
@@ -223,6 +227,10 @@ wire_struct! {
         mirror_name: Arc<str> [0..],
         /// The destination topic's id.
         destination_topic_id: TopicId [0..],
+    }
+    tagged {
+        /// The last rounds of its partitions.
+        0 => histories: Vec<PartitionHistoryFields> [0..],
     }
 }
 
@@ -277,6 +285,7 @@ pub fn encode(record: &StateRecord) -> Result<(Bytes, Option<Bytes>), EncodeErro
         StateKey::LastMirrorEpochs(one) => {
             put_key(&mut key, LAST_MIRROR_EPOCHS, &partition_key(one))
         }
+        StateKey::History(one) => put_key(&mut key, HISTORY, &partition_key(one)),
         StateKey::Partition(one) => put_key(&mut key, PARTITION, &partition_key(one)),
         StateKey::Topic { mirror, topic } => {
             let fields = TopicKey {
@@ -380,6 +389,7 @@ fn encode_value(value: &StateValue) -> Result<Bytes, EncodeError> {
             write_denied: value.write_denied,
             last_round_made: value.last_round_made,
             rescue_topic: value.rescue_topic.clone(),
+            rescue_is_open: value.rescue_is_open,
         }
         .encode(VALUE, &mut w),
         StateValue::Mirror(value) => MirrorFields {
@@ -392,8 +402,10 @@ fn encode_value(value: &StateValue) -> Result<Bytes, EncodeError> {
         StateValue::StoppedTopic(value) => StoppedTopicFields {
             mirror_name: Arc::clone(&value.mirror),
             destination_topic_id: value.destination_topic_id,
+            histories: value.histories.iter().map(Into::into).collect(),
         }
         .encode(VALUE, &mut w),
+        StateValue::History(value) => HistoryFields::from(*value).encode(VALUE, &mut w),
         StateValue::Group(value) => group_record::put_value(&mut w, VALUE, value),
         StateValue::CopiedAcl(value) => CopiedAclFields {
             time_ms: value.time_ms,
@@ -414,6 +426,7 @@ pub fn decode(key: Option<&Bytes>, value: Option<&Bytes>) -> Result<StateRecord,
     let key = match type_id {
         COORDINATOR => StateKey::Coordinator,
         LAST_MIRROR_EPOCHS => StateKey::LastMirrorEpochs(mirror_partition(&mut r)?),
+        HISTORY => StateKey::History(mirror_partition(&mut r)?),
         PARTITION => StateKey::Partition(mirror_partition(&mut r)?),
         TOPIC => {
             let fields = TopicKey::decode(KEY, &mut r)?;
@@ -540,6 +553,7 @@ fn decode_value(type_id: i16, bytes: Bytes) -> Result<StateValue, StateRecordErr
                 write_denied: fields.write_denied,
                 last_round_made: fields.last_round_made,
                 rescue_topic: fields.rescue_topic,
+                rescue_is_open: fields.rescue_is_open,
             })
         }
         STOPPED_TOPIC => {
@@ -547,8 +561,10 @@ fn decode_value(type_id: i16, bytes: Bytes) -> Result<StateValue, StateRecordErr
             StateValue::StoppedTopic(StoppedTopicValue {
                 mirror: fields.mirror_name,
                 destination_topic_id: fields.destination_topic_id,
+                histories: fields.histories.iter().map(Into::into).collect(),
             })
         }
+        HISTORY => StateValue::History((&HistoryFields::decode(VALUE, &mut r)?).into()),
         COMMITS | INHERITED | CONFIGS => {
             StateValue::Group(group_record::value(type_id, VALUE, &mut r)?)
         }
@@ -599,6 +615,7 @@ mod tests {
 
     use super::*;
     use crate::domain::acls::tests::rule;
+    use crate::domain::history::History;
 
     fn key(index: i32) -> MirrorPartition {
         MirrorPartition {
@@ -608,6 +625,14 @@ mod tests {
     }
 
     fn samples() -> Vec<StateRecord> {
+        let history = History {
+            round: 2,
+            written_from: 5,
+            copied_end: 9,
+            source_epoch: LeaderEpoch(7),
+            log_end: None,
+            ..History::unknown((TopicId([1; 16]), TopicId([2; 16])))
+        };
         let topic = StateKey::Topic {
             mirror: "m".into(),
             topic: "to".into(),
@@ -655,6 +680,7 @@ mod tests {
                     write_denied: true,
                     last_round_made: true,
                     rescue_topic: Some("to.diverged.20261222T101500Z".into()),
+                    rescue_is_open: true,
                 })),
             },
             StateRecord {
@@ -678,7 +704,12 @@ mod tests {
                 value: Some(StateValue::StoppedTopic(StoppedTopicValue {
                     mirror: "m".into(),
                     destination_topic_id: TopicId([2; 16]),
+                    histories: vec![(3, history)],
                 })),
+            },
+            StateRecord {
+                key: StateKey::History(key(3)),
+                value: Some(StateValue::History(history)),
             },
             StateRecord {
                 key: topic,

@@ -51,6 +51,7 @@ mod reload;
 mod remedies;
 mod removed;
 mod rescue;
+mod round_trips;
 mod runbook;
 mod secure;
 mod setups;

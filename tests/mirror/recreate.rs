@@ -467,7 +467,9 @@ async fn looks_content(daemon: &mut Daemon, a: &KafkaCluster, b: &KafkaCluster, 
     arrives(a, b, &[&later]).await;
     wait_in(daemon, topic, 0, "STOPPED").await;
     for level in ["WARN", "ERROR"] {
-        let lines = daemon.log_lines_with(&[level, topic]);
+        let mut lines = daemon.log_lines_with(&[level, topic]);
+        // The stop itself has warned of the records that it left behind.
+        lines.retain(|line| !line.contains("missing_offsets=5"));
         assert!(lines.is_empty(), "{lines:#?}");
     }
 }
@@ -547,11 +549,11 @@ async fn s22_a_failback_that_may_recreate_says_what_goes_and_brings_what_is_new(
     // And there once more: which topic it is at the source does not matter to one that was stopped, what is in it does.
     topic_command(&mut back, "stop", &topic).await;
     wait_in(&mut back, &topic, 0, "STOPPED").await;
-    let before = end_of(b, &topic).await;
+    let before = topic_id(b, &topic).await;
     topic_command(&mut there, "start", &topic).await;
-    let words = ["another writer at offset 11", "recreate"];
-    wait_failed(&mut there, &topic, 0, &words).await;
-    assert_eq!(end_of(b, &topic).await, before);
+    wait_mirrored(&mut there, &topic, 0).await;
+    arrives(a, b, &[&topic]).await;
+    assert_eq!(topic_id(b, &topic).await, before);
 }
 
 #[tokio::test(flavor = "multi_thread")]

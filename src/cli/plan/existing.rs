@@ -1,21 +1,28 @@
-//! Topics that exist at the destination before the mirror begins: `run` continues, refuses or deletes them. Must not compare records:
-//! [`verify`] does.
+//! Topics that exist at the destination before the mirror begins: `run` continues, refuses, truncates or deletes them. Must not compare
+//! records in another way than the owner of a partition does.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use futures::{StreamExt, stream};
+
 use super::rows::{Action, Row};
-use crate::cli::survey::Pair;
-use crate::cli::survey::topics::{MirrorTopics, TopicPlan};
-use crate::domain::error_chain::chain;
+use super::truncation;
+use crate::cli::survey::topics::{MirrorTopics, TopicPlan, count};
+use crate::cli::survey::{self, Pair};
+use crate::coordinator::Earlier;
+use crate::domain::align::Shared;
+use crate::domain::history::behind_stop;
 use crate::domain::recreate::OnDivergence;
 use crate::domain::state::PartitionState;
-use crate::verify::{Outcome, PartitionReport, VerifyOptions, verify};
+use crate::domain::state_log::MirrorPartition;
+use crate::verify::BothTopics;
+use crate::verify::alignment::Alignment;
 
 pub(super) const WHAT: &str = "existing topic";
 
-/// Compares this many offsets at the end of both logs. Logs that differ earlier usually differ there, too.
-const LAST: i64 = 1_000;
+/// Partitions that are compared at the same time.
+const COMPARED_AT_ONCE: usize = 4;
 
 /// The topics that exist already and are not mirrored yet.
 pub(super) fn names(pair: &Pair<'_>, topics: &MirrorTopics) -> BTreeSet<Arc<str>> {
@@ -31,162 +38,101 @@ pub(super) fn names(pair: &Pair<'_>, topics: &MirrorTopics) -> BTreeSet<Arc<str>
     existing.map(|(name, _)| Arc::clone(name)).collect()
 }
 
-/// A row for each of these topics.
+/// A row for each of these topics, or for each partition that `run` truncates.
 pub(super) async fn rows(pair: &Pair<'_>, existing: BTreeSet<Arc<str>>) -> Vec<Row> {
     if existing.is_empty() {
         return Vec::new();
     }
-    let options = VerifyOptions {
-        last: Some(LAST),
-        request_timeout: pair.destination.timeout,
-        ..VerifyOptions::default()
+    // Without the state topic of the source, whole logs are compared.
+    let there = survey::state::read(&pair.config.state, pair.source).await;
+    let here = pair.destination.metadata.cluster_id.as_ref();
+    let earlier = Earlier {
+        mirror: &pair.mirror.name.as_str().into(),
+        here: pair.states,
+        there: there.as_ref().ok().zip(here),
     };
-    let (source, destination) = (&pair.source.cluster, &pair.destination.cluster);
-    let wanted = |name: &str| existing.contains(name);
-    let compared = verify(source, destination, &wanted, &options, &Arc::default()).await;
-    let compared = match compared {
-        Ok(compared) => compared,
-        Err(error) => {
-            let words = chain(&error).to_string();
-            return vec![pair.row(WHAT, "", Action::Unknown).remark(words)];
-        }
-    };
-    let mut found: BTreeMap<Arc<str>, Verdict> = BTreeMap::new();
-    for partition in &compared.partitions {
-        let verdict = verdict(partition);
-        let worst = found.entry(Arc::clone(&partition.topic)).or_default();
-        if verdict > *worst {
-            *worst = verdict;
-        }
-    }
     let policy = pair.mirror.policy.on_divergence;
-    let found = found.into_iter();
-    found
-        .map(|(name, verdict)| {
-            let (action, words) = in_words(verdict, policy);
-            pair.row(WHAT, &*name, action).remark(words)
-        })
-        .collect()
+    let mut rows = Vec::new();
+    for topic in &existing {
+        let both = BothTopics {
+            source: &pair.source.cluster,
+            destination: &pair.destination.cluster,
+            source_id: pair.source.metadata.topic_id(topic),
+            destination_id: pair.destination.metadata.topic_id(topic),
+        };
+        let partitions = pair.destination.metadata.topics.get(topic).map_or(0, count);
+        let shared = earlier.shared(topic, both.source_id, both.destination_id, partitions);
+        let (action, words) = match (verdict(pair, both, topic, &shared).await, policy) {
+            (Verdict::Same, _) => {
+                let words = "the source has all records of the destination";
+                (Action::Continue, words.to_owned())
+            }
+            (Verdict::BehindStop(words), _) => (Action::Continue, words),
+            (Verdict::Unknown(words), _) => (Action::Unknown, words),
+            (Verdict::Fails(words), _) => (Action::Refused, words),
+            (Verdict::Differs(words), OnDivergence::Fail) => {
+                (Action::Refused, format!("{words}; {}", policy.remedy()))
+            }
+            (Verdict::Differs(words), OnDivergence::Recreate) => {
+                let deletes = "run deletes the topic with all its partitions";
+                let words = format!("{words}; {deletes} (on_divergence = \"recreate\")");
+                (Action::Recreate, words)
+            }
+            (Verdict::Differs(words), OnDivergence::Truncate) => {
+                let cuts = truncation::rows(pair, both, topic, &shared).await;
+                if !cuts.is_empty() {
+                    rows.extend(cuts);
+                    continue;
+                }
+                let words = format!("{words}; no partition has an end that run could remove");
+                (Action::Refused, words)
+            }
+        };
+        rows.push(pair.row(WHAT, &**topic, action).remark(words));
+    }
+    rows
 }
 
-/// The result of comparing a topic with its source; the worst comes last.
+/// The result of comparing a topic with its source. The last variant that a partition has decides.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 enum Verdict {
     #[default]
     Same,
+    /// A partition is ahead by the control record of a stop.
+    BehindStop(String),
     Unknown(String),
+    /// A partition becomes FAILED under every policy.
+    Fails(String),
     Differs(String),
 }
 
-fn verdict(partition: &PartitionReport) -> Verdict {
-    let index = partition.partition;
-    let (Some(source), Some(destination)) = (partition.source, partition.destination) else {
-        return match &partition.outcome {
-            Outcome::Unreadable { reason } => {
-                Verdict::Unknown(format!("partition {index}: {reason}"))
+async fn verdict(
+    pair: &Pair<'_>,
+    both: BothTopics<'_>,
+    topic: &Arc<str>,
+    shared: &[Shared],
+) -> Verdict {
+    let mirror = pair.mirror.name.as_str().into();
+    let (policy, timeout) = (pair.mirror.policy.on_divergence, pair.destination.timeout);
+    let verdicts = stream::iter((0..).take(shared.len())).map(async |index| {
+        let key = MirrorPartition::new(&mirror, topic, index);
+        let state = pair.states.partition(&key).unwrap_or_default();
+        match both.foresee(&key, &state, shared, policy, timeout).await {
+            Alignment::Equal(agreed) => match agreed.source_ends_at {
+                Some(end) => {
+                    Verdict::BehindStop(format!("partition {index}: {}", behind_stop(end)))
+                }
+                None => Verdict::Same,
+            },
+            Alignment::Unavailable(words) => {
+                Verdict::Unknown(format!("partition {index}: {words}"))
             }
-            // `run` adds the missing partition.
-            _ => Verdict::Same,
-        };
-    };
-    match &partition.outcome {
-        Outcome::Different(difference) => {
-            let place = difference
-                .offset
-                .map(|offset| format!(" at offset {offset}"));
-            let place = place.unwrap_or_default();
-            let reason = &difference.reason;
-            Verdict::Differs(format!("partition {index} differs{place}: {reason}"))
+            Alignment::Stop(failure) => match failure.diverged_at() {
+                Some(_) => Verdict::Differs(format!("partition {index}: {failure}")),
+                None => Verdict::Fails(format!("partition {index}: {failure}")),
+            },
         }
-        // Also the control record of a stop makes a difference, although consumers do not see it.
-        _ if destination.end > source.end => Verdict::Differs(format!(
-            "partition {index} ends at offset {} at the destination and at {} at the source",
-            destination.end, source.end
-        )),
-        Outcome::Unreadable { reason } | Outcome::Uncertain { reason } => {
-            Verdict::Unknown(format!("partition {index}: {reason}"))
-        }
-        Outcome::Equal => Verdict::Same,
-    }
-}
-
-fn in_words(verdict: Verdict, policy: OnDivergence) -> (Action, String) {
-    match (verdict, policy) {
-        (Verdict::Same, _) => {
-            let words = format!("no difference in the last {LAST} offsets of each partition");
-            (Action::Continue, words)
-        }
-        (Verdict::Unknown(words), _) => (Action::Unknown, words),
-        (Verdict::Differs(words), OnDivergence::Recreate) => {
-            let words = format!(
-                "{words}; run deletes the topic with all its partitions (on_divergence = \"recreate\")"
-            );
-            (Action::Recreate, words)
-        }
-        (Verdict::Differs(words), OnDivergence::Fail | OnDivergence::Truncate) => {
-            (Action::Refused, format!("{words}; {}", policy.remedy()))
-        }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::verify::{Difference, LogRange};
-
-    #[test]
-    fn a_topic_with_other_records_or_more_of_them_is_deleted_only_where_the_policy_says_so() {
-        let range = |end| Some(LogRange { start: 0, end });
-        let part = |source, destination, outcome| PartitionReport {
-            topic: "t".into(),
-            partition: 1,
-            source,
-            destination,
-            compared: None,
-            records: 0,
-            filled_offsets: 0,
-            bytes: 0,
-            lag_offsets: 0,
-            outcome,
-            notes: Vec::new(),
-        };
-        let other = || {
-            Outcome::Different(Difference {
-                offset: Some(4),
-                reason: "another key".to_owned(),
-                ..Difference::default()
-            })
-        };
-        let unread = || Outcome::Unreadable {
-            reason: "no leader".to_owned(),
-        };
-        for (partition, recreate, fail) in [
-            (
-                part(range(9), range(5), Outcome::Equal),
-                Action::Continue,
-                Action::Continue,
-            ),
-            (
-                part(range(9), range(10), Outcome::Equal),
-                Action::Recreate,
-                Action::Refused,
-            ),
-            (
-                part(range(9), range(9), other()),
-                Action::Recreate,
-                Action::Refused,
-            ),
-            (
-                part(None, None, other()),
-                Action::Continue,
-                Action::Continue,
-            ),
-            (part(None, None, unread()), Action::Unknown, Action::Unknown),
-        ] {
-            let found = verdict(&partition);
-            let said = |policy| in_words(found.clone(), policy).0;
-            let actions = (said(OnDivergence::Recreate), said(OnDivergence::Fail));
-            assert_eq!(actions, (recreate, fail), "{partition:?}");
-        }
-    }
+    });
+    let verdicts: Vec<Verdict> = verdicts.buffered(COMPARED_AT_ONCE).collect().await;
+    verdicts.into_iter().max().unwrap_or_default()
 }

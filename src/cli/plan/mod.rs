@@ -27,7 +27,6 @@ use super::survey::{self, Pair, reach};
 use crate::config::Config;
 use crate::coordinator::ReadModel;
 use crate::domain::desired::another_source;
-use crate::domain::recreate::OnDivergence;
 use crate::kafka::cluster::Side;
 
 /// Arguments of `plan`.
@@ -136,10 +135,7 @@ async fn mirror_rows(pair: &Pair<'_>, taken: &mut BTreeMap<Arc<str>, Arc<str>>) 
 /// The topics that exist at the destination before the mirror begins.
 pub(in crate::cli) async fn existing_rows(pair: &Pair<'_>, topics: &MirrorTopics) -> Vec<Row> {
     let existing = existing::names(pair, topics);
-    match pair.mirror.policy.on_divergence {
-        OnDivergence::Truncate => truncation::rows(pair, &existing).await,
-        OnDivergence::Fail | OnDivergence::Recreate => existing::rows(pair, existing).await,
-    }
+    existing::rows(pair, existing).await
 }
 
 /// A row if the source is the wrong cluster: the mirror does nothing then.

@@ -12,6 +12,7 @@ use crate::coordinator::{ReadModel, read_elsewhere};
 use crate::domain::error_chain::chain;
 use crate::domain::state_log::{new_configs, new_replicas, unfit_configs};
 use crate::kafka::admin::{Configs, NewTopic, create_topic, describe_configs};
+use crate::kafka::cluster::{Cluster, Metadata};
 use crate::wire::error_code::ErrorCode;
 
 /// Time limit for reading the state topic.
@@ -22,15 +23,37 @@ pub(in crate::cli) async fn read(
     state: &config::State,
     destination: &Reached,
 ) -> Result<ReadModel, Obstacle> {
+    let (cluster, timeout) = (&destination.cluster, destination.timeout);
+    if let Some(model) = content(state, cluster, &destination.metadata, timeout).await {
+        return Ok(model);
+    }
+    let name = state.topic.as_str();
+    let rights = ["Read", "Describe"];
+    Err(Obstacle::new(
+        "cannot read the topic, so paused and stopped topics look like new topics",
+        format!(
+            "if a right is missing: {}",
+            destination.tools.grant(&rights, &["--topic", name])
+        ),
+    ))
+}
+
+/// The content of a cluster's state topic; empty if `metadata` has no such topic. `None` if it cannot be read in time.
+pub(in crate::cli) async fn content(
+    state: &config::State,
+    cluster: &Cluster,
+    metadata: &Metadata,
+    timeout: Duration,
+) -> Option<ReadModel> {
     let name: Arc<str> = state.topic.as_str().into();
-    let Some(found) = destination.metadata.topics.get(&name) else {
-        return Ok(ReadModel::default());
+    let Some(found) = metadata.topics.get(&name) else {
+        return Some(ReadModel::default());
     };
     let (model, reading) = read_elsewhere(
-        destination.cluster.clone(),
-        Arc::clone(&name),
+        cluster.clone(),
+        name,
         i32::try_from(found.partitions.len()).unwrap_or(i32::MAX),
-        destination.timeout,
+        timeout,
         // The end of this function drops the reader.
         CancellationToken::new(),
     );
@@ -39,19 +62,9 @@ pub(in crate::cli) async fn read(
     tokio::select! {
         () = loaded => {}
         () = reading => {}
-        () = sleep(destination.timeout.min(PATIENCE)) => {}
+        () = sleep(timeout.min(PATIENCE)) => {}
     }
-    if model.is_loaded() {
-        return Ok(model);
-    }
-    let rights = ["Read", "Describe"];
-    Err(Obstacle::new(
-        "cannot read the topic, so paused and stopped topics look like new topics",
-        format!(
-            "if a right is missing: {}",
-            destination.tools.grant(&rights, &["--topic", &name])
-        ),
-    ))
+    model.is_loaded().then_some(model)
 }
 
 /// The faults of an existing topic with so many partitions, and its configs. Without the right to read configs there are none, as for

@@ -14,11 +14,17 @@ use tokio::time::{MissedTickBehavior, interval};
 use super::ConfigArgs;
 use super::mirrors::{UnknownMirror, cluster, selected};
 use super::selection::{Selection, topic_list};
-use crate::config::{Config, Connection, Mirror};
+use super::survey;
+use crate::config::{Config, Mirror};
+use crate::coordinator::{Earlier, ReadModel};
+use crate::domain::align::Shared;
 use crate::domain::desired::may_be_mirrored;
+use crate::domain::types::TopicPartition;
 use crate::kafka::cluster::{Cluster, ClusterError, Side, Topics};
 use crate::kafka::connect::BadAddress;
-use crate::verify::{Progress, ProgressView, VerifyError, VerifyOptions, VerifyReport, verify};
+use crate::verify::{
+    Progress, ProgressView, VerifyError, VerifyOptions, VerifyReport, verify_with_history,
+};
 
 /// Refresh interval of the progress bar.
 const BAR_INTERVAL: Duration = Duration::from_millis(200);
@@ -112,7 +118,7 @@ pub async fn run(config: &Config, args: &VerifyArgs) -> Result<bool, VerifyComma
     )?;
     let mut all = Vec::new();
     for mirror in mirrors {
-        let report = verify_mirror(mirror, &destination, &config.destination.connection, args);
+        let report = verify_mirror(config, mirror, &destination, args);
         all.push(Verified {
             mirror: &mirror.name,
             report: report.await?,
@@ -131,11 +137,12 @@ pub async fn run(config: &Config, args: &VerifyArgs) -> Result<bool, VerifyComma
 }
 
 async fn verify_mirror(
+    config: &Config,
     mirror: &Mirror,
     destination: &Cluster,
-    connection: &Connection,
     args: &VerifyArgs,
 ) -> Result<VerifyReport, VerifyCommandError> {
+    let connection = &config.destination.connection;
     let source = cluster(
         Side::Source,
         &mirror.source.bootstrap_servers,
@@ -153,9 +160,25 @@ async fn verify_mirror(
         request_timeout: connection.request_timeout,
         ..VerifyOptions::default()
     };
+    let (here, there) = tokio::try_join!(states(config, destination), states(config, &source))?;
+    let is_unread = here.is_none() || there.is_none();
+    let (here, cluster_id) = (here.unwrap_or_default(), destination.cluster_id());
+    let earlier = Earlier {
+        mirror: &mirror.name.as_str().into(),
+        here: &here,
+        there: there.as_ref().zip(cluster_id.as_ref()),
+    };
+    let history =
+        |partition: &TopicPartition, ids| earlier.renewed(partition, ids, Shared::default());
     let progress = Arc::new(Progress::default());
-    let work = verify(&source, destination, &wanted, &options, &progress);
-    let report = with_progress(&mirror.name, &progress, work).await?;
+    let work = verify_with_history(&source, destination, &wanted, &history, &options, &progress);
+    let mut report = with_progress(&mirror.name, &progress, work).await?;
+    if is_unread && !report.is_equal() {
+        report.notes.push(format!(
+            "truemirror cannot read the topic {} of a cluster, so aborted transactions and retention of an old source count as differences",
+            config.state.topic
+        ));
+    }
     source.close().await;
     if report.partitions.is_empty()
         && report.missing_topics.is_empty()
@@ -166,6 +189,13 @@ async fn verify_mirror(
         });
     }
     Ok(report)
+}
+
+/// The state topic of a cluster, which has the history of the topics.
+async fn states(config: &Config, cluster: &Cluster) -> Result<Option<ReadModel>, ClusterError> {
+    let metadata = cluster.refresh(Topics::All).await?;
+    let timeout = config.destination.connection.request_timeout;
+    Ok(survey::state::content(&config.state, cluster, &metadata, timeout).await)
 }
 
 /// Checks that both clusters answer and have the right cluster ids.

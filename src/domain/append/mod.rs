@@ -52,7 +52,7 @@ pub use exchange::{
     Answer, AppendConfig, AppendFailure, Comparison, DRAIN, Effect, EndRead, FillAnswer,
     PRODUCER_EXPIRATION, ProducerEntry, ResumeCause, Send, Span,
 };
-pub use producer::producer_id;
+pub use producer::{is_of_truemirror, producer_id};
 
 use crate::domain::types::{LeaderEpoch, ProducerEpoch, ProducerId, Sequence};
 

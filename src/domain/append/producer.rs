@@ -2,6 +2,14 @@
 
 use crate::domain::types::{ProducerId, TopicPartition};
 
+/// All our producer ids are at least this large.
+const FIRST_ID: i64 = 1 << 62;
+
+/// True for a producer id of truemirror, whatever its mirror.
+pub fn is_of_truemirror(producer_id: ProducerId) -> bool {
+    producer_id.0 >= FIRST_ID
+}
+
 /// Our producer id for a partition. It is the same in every process and after every restart, and far above the ids that brokers give out.
 /// It is an FNV-1a hash of `owner` (the mirror's name), topic, partition and, except for the first, the generation, in the upper half of
 /// the positive range. When an id has no epochs left, the next generation gives another id.
@@ -26,7 +34,7 @@ pub fn producer_id(owner: &str, partition: &TopicPartition, generation: i32) -> 
             (hash ^ u64::from(*byte)).wrapping_mul(0x0000_0100_0000_01b3)
         });
     let positive = i64::try_from(hash >> 2).unwrap_or(0);
-    ProducerId((1 << 62) | positive)
+    ProducerId(FIRST_ID | positive)
 }
 
 #[cfg(test)]

@@ -1,9 +1,11 @@
 //! Records mirrors, and removes the records of deleted mirrors.
 
-use std::collections::BTreeSet;
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use super::{Draft, Refusal};
+use crate::domain::history::History;
 use crate::domain::state::DesiredState;
 use crate::domain::state_log::{MirrorValue, StateKey, StateValue, StoppedTopicValue, TopicValue};
 
@@ -71,21 +73,44 @@ impl Draft<'_> {
         Ok(())
     }
 
-    /// Writes a tombstone for each key of the mirror in this state partition. Keeps a record of its stopped topics, which belong to clients.
+    /// Writes a tombstone for each key of the mirror in this state partition. Keeps a record of its stopped topics, which belong to clients,
+    /// with the history of their partitions.
     pub fn forget_mirror(&mut self, mirror: &Arc<str>) {
-        for key in self.keys_of(mirror) {
-            if let StateKey::Topic { topic, .. } = &key
-                && let Some(known) = self.topic(mirror, topic)
-                && known.desired == DesiredState::Stopped
+        let keys = self.keys_of(mirror);
+        let mut stopped: BTreeMap<&Arc<str>, StoppedTopicValue> = BTreeMap::new();
+        for key in &keys {
+            let (topic, topic_id, history) = match (key, self.get(key)) {
+                (StateKey::Topic { topic, .. }, Some(StateValue::Topic(known)))
+                    if known.desired == DesiredState::Stopped =>
+                {
+                    (topic, known.destination_topic_id, None)
+                }
+                (StateKey::History(one), Some(StateValue::History(history)))
+                    if history.log_end.is_some() =>
+                {
+                    let (topic, index) = (&one.partition.topic, one.partition.partition);
+                    (topic, history.destination_topic_id, Some((index, *history)))
+                }
+                _ => continue,
+            };
+            let value = stopped.entry(topic).or_insert_with(|| StoppedTopicValue {
+                mirror: Arc::clone(mirror),
+                destination_topic_id: topic_id,
+                histories: Vec::new(),
+            });
+            value.histories.extend(history);
+        }
+        for (topic, mut value) in stopped {
+            let topic = Arc::clone(topic);
+            let key = StateKey::StoppedTopic { topic };
+            if let Some(StateValue::StoppedTopic(before)) = self.get(&key)
+                && before.destination_topic_id == value.destination_topic_id
             {
-                let value = StoppedTopicValue {
-                    mirror: Arc::clone(mirror),
-                    destination_topic_id: known.destination_topic_id,
-                };
-                let topic = Arc::clone(topic);
-                let key = StateKey::StoppedTopic { topic };
-                self.put(key, Some(StateValue::StoppedTopic(value)));
+                value.histories = newest(value.histories.iter().chain(&before.histories));
             }
+            self.put(key, Some(StateValue::StoppedTopic(value)));
+        }
+        for key in keys {
             if self.get(&key).is_some() {
                 self.put(key, None);
             }
@@ -99,4 +124,12 @@ impl Draft<'_> {
             .cloned()
             .collect()
     }
+}
+
+/// The newest round of each partition and source topic.
+fn newest<'h>(histories: impl Iterator<Item = &'h (i32, History)>) -> Vec<(i32, History)> {
+    let mut all: Vec<_> = histories.copied().collect();
+    all.sort_by_key(|(index, one)| (*index, one.source_topic_id.0, Reverse(one.round)));
+    all.dedup_by_key(|(index, one)| (*index, one.source_topic_id));
+    all
 }

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use super::{Draft, Refusal};
+use crate::domain::history::History;
 use crate::domain::state::PartitionState;
 use crate::domain::state_log::{
     Divergence, Doubts, LastMirrorEpochsValue, MirrorPartition, PartitionValue, StateKey,
@@ -31,6 +32,8 @@ pub struct PartitionWrite {
     pub producer_generation: Option<i32>,
     /// All losses of the copy.
     pub doubts: Option<Doubts>,
+    /// The round of the partition.
+    pub history: Option<History>,
 }
 
 impl PartitionWrite {
@@ -133,6 +136,12 @@ impl Draft<'_> {
                 StateKey::LastMirrorEpochs(key.clone()),
                 Some(StateValue::LastMirrorEpochs(last)),
             );
+        }
+        if let Some(history) = write.history.map(StateValue::History) {
+            let key = StateKey::History(key.clone());
+            if self.get(&key) != Some(&history) {
+                self.put(key, Some(history));
+            }
         }
         if new == old {
             return Ok(old.state_epoch);

@@ -653,12 +653,20 @@ fn a_rescue_topic_is_named_until_the_next_recreation_begins() {
     assert!(draft.topic(&mirror, &topic).is_none(), "an unknown topic");
     assert!(draft.mark_topic(&mirror, &topic, source, old, true));
     draft.name_rescue_topic(&mirror, &topic, name());
+    // A pause interrupts the repair. Its records must not be saved twice.
+    assert!(draft.mark_topic(&mirror, &topic, source, old, false));
     // The next coordinator continues, and records the new topic.
     assert!(draft.mark_topic(&mirror, &topic, source, old, true));
     assert!(draft.mark_topic(&mirror, &topic, source, new, false));
     draft.remember_topic(&mirror, &topic, TopicValue::default());
     let shown = |draft: &Draft<'_>| draft.topic(&mirror, &topic).unwrap().rescue_topic.clone();
     assert_eq!(shown(&draft), name());
+    assert!(draft.mark_topic(&mirror, &topic, source, new, true));
+    assert_eq!(shown(&draft), None);
+    // A truncation keeps the id.
+    draft.name_rescue_topic(&mirror, &topic, name());
+    draft.close_rescue(&mirror, &topic);
+    assert!(draft.mark_topic(&mirror, &topic, source, new, false));
     assert!(draft.mark_topic(&mirror, &topic, source, new, true));
     assert_eq!(shown(&draft), None);
 }

@@ -104,6 +104,7 @@ impl Draft<'_> {
             recreating: old.and_then(|old| old.recreating),
             write_denied: old.is_some_and(|old| old.write_denied),
             rescue_topic: old.and_then(|old| old.rescue_topic.clone()),
+            rescue_is_open: old.is_some_and(|old| old.rescue_is_open),
             destination_topic_id: old
                 .and_then(|old| old.recreating)
                 .unwrap_or(seen.destination_topic_id),
@@ -164,13 +165,15 @@ impl Draft<'_> {
             return false;
         }
         let marked = recreating.then_some(destination_topic_id);
-        let begins = recreating && old.recreating != marked;
+        let is_open = old.rescue_is_open && old.destination_topic_id == destination_topic_id;
+        let begins = recreating && old.recreating != marked && !is_open;
         let new = TopicValue {
             source_topic_id,
             destination_topic_id,
             recreating: marked,
             // The rescue topic of an earlier recreation has other records.
             rescue_topic: old.rescue_topic.clone().filter(|_| !begins),
+            rescue_is_open: is_open,
             ..old.clone()
         };
         if new != old {
@@ -191,7 +194,19 @@ impl Draft<'_> {
         };
         if old.rescue_topic != rescue_topic {
             let new = TopicValue {
+                rescue_is_open: rescue_topic.is_some(),
                 rescue_topic,
+                ..old.clone()
+            };
+            self.put_topic(topic_key(mirror, topic), new);
+        }
+    }
+
+    /// Records that the rescued records are cut from their topic. The next repair gets another rescue topic.
+    pub fn close_rescue(&mut self, mirror: &Arc<str>, topic: &Arc<str>) {
+        if let Some(old) = self.topic(mirror, topic).filter(|old| old.rescue_is_open) {
+            let new = TopicValue {
+                rescue_is_open: false,
                 ..old.clone()
             };
             self.put_topic(topic_key(mirror, topic), new);

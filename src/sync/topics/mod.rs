@@ -199,6 +199,8 @@ enum Outcome {
     Written(bool),
     /// The source's state topic is not read any more: the process ends.
     Unread,
+    /// The source's state topic has new records.
+    OtherSideChanged(watch::Receiver<u64>),
 }
 
 /// A step that waits for its turn.
@@ -333,6 +335,7 @@ impl Keeper {
             }
             Outcome::Claimed(topic, hold) => self.claimed(&topic, hold),
             Outcome::Unread => {}
+            Outcome::OtherSideChanged(news) => self.other_side_changed(news),
             Outcome::Written(done) => {
                 if !done {
                     self.try_again_soon();
@@ -484,7 +487,10 @@ impl Keeper {
                 Work::Recreate(topic) => {
                     let known = self.topics.get(&topic).map(|topic| &topic.entry);
                     let id = known.map(|entry| entry.source_topic_id);
-                    let shared = known.map(|entry| entry.shared.clone());
+                    let shared = known.map(|entry| {
+                        let ids = (entry.source_topic_id, entry.destination_topic_id);
+                        self.history(&topic, ids, entry.partitions)
+                    });
                     Box::pin(async move {
                         let (id, shared) = (id.unwrap_or_default(), shared.unwrap_or_default());
                         let result = Box::pin(recreate(&stage, &topic, id, shared)).await;

@@ -55,10 +55,10 @@ pub(super) async fn recreate(
             there: there.as_ref().map(|there| there.topic_id),
             partitions: &partitions,
         };
-        let known = |destination_topic_id, source: &TopicMetadata| Differing {
+        let known = |destination_topic_id, listed: &TopicMetadata| Differing {
             source_topic_id,
             destination_topic_id,
-            partitions: count(source),
+            partitions: count(listed),
             shared: shared.clone(),
         };
         let mark =
@@ -115,7 +115,8 @@ pub(super) async fn recreate(
                 }
                 let mut as_of = remembered;
                 if let Some(there) = there.filter(|_| stage.rescue) {
-                    let which = Which::Different(&partitions);
+                    let own = stage.own_offsets(topic, &known(topic_id, &there)).await?;
+                    let which = Which::Topic(&own);
                     save_records(stage, topic, source_topic_id, &there, &as_of, which).await?;
                     let now = self::remembered(stage, topic).await?;
                     // Saving can take long. An operator may have paused or stopped the topic meanwhile.
@@ -132,6 +133,9 @@ pub(super) async fn recreate(
                 let known = known(topic_id, &source);
                 let obstacle = lasting(Box::pin(stage.truncate(topic, &known)).await)?;
                 if obstacle.is_none() {
+                    let (mirror, name) = (Arc::clone(&stage.mirror), Arc::clone(topic));
+                    let closed = stage.states.close_rescue(mirror, name).await;
+                    closed.map_err(unavailable)?;
                     begin_anew(stage, topic, &partitions, topic_id).await?;
                 }
                 mark(topic_id, false).await?;

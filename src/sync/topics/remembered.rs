@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use tokio::sync::watch;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tracing::{error, info, warn};
@@ -105,9 +106,27 @@ impl Keeper {
             reading.await;
             Outcome::Unread
         }));
+        self.watch_other_side(model.watch());
         self.other_side = Some((model, Instant::now()));
         self.follow();
         false
+    }
+
+    fn watch_other_side(&self, mut news: watch::Receiver<u64>) {
+        self.running.push(Box::pin(async move {
+            match news.changed().await {
+                Ok(()) => Outcome::OtherSideChanged(news),
+                Err(_) => Outcome::Unread,
+            }
+        }));
+    }
+
+    /// A mirror in the other direction may have stopped. Its history and the end of a mirror loop matter to topics that are not held.
+    pub(super) fn other_side_changed(&mut self, news: watch::Receiver<u64>) {
+        if self.topics.values().any(|topic| !topic.is_held()) {
+            self.try_again_soon();
+        }
+        self.watch_other_side(news);
     }
 
     /// A mirror of the source's sidecars that copies this topic from our destination, if there is one.

@@ -1,7 +1,6 @@
 //! Saves the records that only the destination has, before a recreation deletes their topic or a truncation removes them. Must not delete
 //! anything, nor copy records itself: `crate::rescue` does.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use tracing::info;
@@ -10,9 +9,8 @@ use super::stage::{Stage, at_destination, count};
 use super::step_error::{StepError, refused, unavailable};
 use crate::domain::append::AppendFailure;
 use crate::domain::error_chain::chain;
-use crate::domain::recreate::divergence;
 use crate::domain::rescue::rescue_topic;
-use crate::domain::state_log::{PartitionValue, TopicValue};
+use crate::domain::state_log::TopicValue;
 use crate::domain::types::TopicId;
 use crate::kafka::cluster::{Side, TopicMetadata};
 use crate::rescue::{Rescue, RescueError, RescueParts};
@@ -22,8 +20,8 @@ use crate::wire::error_code::ErrorCode;
 /// The records to save.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Which<'a> {
-    /// Those that differ in any partition. The states say which offsets are known to differ.
-    Different(&'a [(i32, PartitionValue)]),
+    /// Those from these offsets on, and all that are written meanwhile. The whole topic is to be deleted.
+    Topic(&'a [(i32, i64)]),
     /// Those from these offsets on, by partition.
     From(&'a [(i32, i64)]),
 }
@@ -38,7 +36,15 @@ pub(super) async fn save_records(
     remembered: &TopicValue,
     which: Which<'_>,
 ) -> Result<(), StepError> {
-    let rescue_topic = match &remembered.rescue_topic {
+    let mut begun = remembered.rescue_topic.as_ref();
+    if let Some(name) = begun
+        && let Some(found) = at_destination(stage, name).await?
+        && count(&found) < count(there)
+    {
+        // The topic has got partitions since the rescue was interrupted.
+        begun = None;
+    }
+    let rescue_topic = match begun {
         Some(begun) => Arc::clone(begun),
         None => {
             let name = rescue_topic(topic, (stage.wall_clock_ms)());
@@ -78,14 +84,7 @@ pub(super) async fn save_records(
 
 async fn save(rescue: &Rescue, which: Which<'_>) -> Result<u64, RescueError> {
     match which {
-        Which::Different(partitions) => {
-            let differs_at: BTreeMap<i32, i64> = partitions
-                .iter()
-                .filter_map(|(index, value)| Some((*index, divergence(value)?.offset)))
-                .filter(|(_, offset)| *offset >= 0)
-                .collect();
-            rescue.save_topic(&differs_at).await
-        }
+        Which::Topic(offsets) => rescue.save_topic(&offsets.iter().copied().collect()).await,
         Which::From(offsets) => {
             let mut records = 0_u64;
             for (index, from) in offsets {

@@ -7,6 +7,7 @@ use tracing::debug;
 use super::stage::{Ready, count};
 use super::{Keeper, Outcome, Topic, Work};
 use crate::coordinator::Earlier;
+use crate::domain::align::Shared;
 use crate::domain::desired::{
     Sight, Step, TopicEntry, TopicGate, belongs_to_its_owner, next_step, refused_for, sight,
 };
@@ -47,18 +48,8 @@ impl Keeper {
         if topic.busy {
             return;
         }
-        let here = self.stage.destination.cluster_id();
-        let earlier = Earlier {
-            mirror: &self.stage.mirror,
-            here: self.stage.states.model(),
-            there: self
-                .other_side
-                .as_ref()
-                .map(|(model, _)| model)
-                .zip(here.as_ref()),
-        };
         let shared =
-            there.map(|there| earlier.shared(name, source_topic_id, there.topic_id, partitions));
+            there.map(|there| self.history(name, (source_topic_id, there.topic_id), partitions));
         if let Some(topic) = self.topics.get_mut(name) {
             topic.entry.shared = shared.unwrap_or_default();
         }
@@ -214,6 +205,23 @@ impl Keeper {
                 });
             }
         }
+    }
+
+    /// By partition: the newest round between the topics with these ids, as both state topics have it now.
+    pub(super) fn history(
+        &self,
+        name: &Arc<str>,
+        (source, destination): (TopicId, TopicId),
+        partitions: i32,
+    ) -> Vec<Shared> {
+        let here = self.stage.destination.cluster_id();
+        let there = self.other_side.as_ref().map(|(model, _)| model);
+        let earlier = Earlier {
+            mirror: &self.stage.mirror,
+            here: self.stage.states.model(),
+            there: there.zip(here.as_ref()),
+        };
+        earlier.shared(name, source, destination, partitions)
     }
 
     /// Handles a topic whose destination topic is being recreated: no other step may create, widen or hold it. While the old destination

@@ -84,6 +84,37 @@ impl Stage {
         partition: &TopicPartition,
         differing: &Differing,
     ) -> Result<Option<Surplus>, Obstacle> {
+        let (both, shared, options) = self.search(partition, differing);
+        let surplus = Box::pin(both.surplus(partition, shared, options)).await;
+        surplus.map_err(|reason| StepError::Waiting(reason.to_string()).into())
+    }
+
+    /// By partition: the first offset at which the destination can have a record that the source never had.
+    pub(super) async fn own_offsets(
+        &self,
+        topic: &Arc<str>,
+        differing: &Differing,
+    ) -> Result<Vec<(i32, i64)>, StepError> {
+        let mut offsets = Vec::new();
+        for index in 0..differing.partitions {
+            let partition = TopicPartition {
+                topic: Arc::clone(topic),
+                partition: index,
+            };
+            let (both, shared, options) = self.search(&partition, differing);
+            let from = Box::pin(both.own_from(&partition, shared, options)).await;
+            let from = from.map_err(|reason| StepError::Waiting(reason.to_string()))?;
+            offsets.push((index, from));
+        }
+        Ok(offsets)
+    }
+
+    /// The arguments of a search for the first difference.
+    fn search(
+        &self,
+        partition: &TopicPartition,
+        differing: &Differing,
+    ) -> (BothTopics<'_>, Shared, VerifyOptions) {
         let place = usize::try_from(partition.partition).ok();
         let shared = place.and_then(|place| differing.shared.get(place).copied());
         let both = BothTopics {
@@ -96,8 +127,7 @@ impl Stage {
             request_timeout: self.request_timeout,
             ..VerifyOptions::default()
         };
-        let surplus = Box::pin(both.surplus(partition, shared.unwrap_or_default(), options)).await;
-        surplus.map_err(|reason| StepError::Waiting(reason.to_string()).into())
+        (both, shared.unwrap_or_default(), options)
     }
 
     /// Finds out whether truemirror can remove the end of logs, and whether this partition has an end to remove. Changes nothing.

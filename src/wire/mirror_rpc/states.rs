@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use crate::domain::types::TopicId;
 use crate::wire::error_code::ErrorCode;
+use crate::wire::history_record::HistoryFields;
 use crate::wire::schema::{wire_api, wire_struct};
 
 wire_api! {
@@ -171,6 +172,8 @@ wire_struct! {
         1009 => gap_end: i64 [0..] = -1,
         /// Ours: the copy may have missed deletions from this offset on; -1: none.
         1010 => uncertain_from: i64 [0..] = -1,
+        /// Ours: the round of the partition; without topic ids: leave it.
+        1011 => history: HistoryFields [0..],
     }
 }
 

@@ -504,7 +504,8 @@ async fn a_topic_is_excluded_from_another_mirror_and_started_here() {
         .await;
     case.fails("has stopped this topic").await;
     case.paste("start").await;
-    // The stop wrote a control record that the source does not have.
-    case.fails("the destination is ahead").await;
+    // The stop wrote a control record at the offset of this record.
+    produce(source, &topic, 0, &records(2, 1)).await;
+    case.fails("source and destination differ").await;
     case.mirrors_again().await;
 }

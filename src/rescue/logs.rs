@@ -1,4 +1,4 @@
-//! Finds where two logs of a partition part, and reads both of them record by record. Must not write.
+//! Reads both logs of a partition record by record. Must not write, nor search where they part: `verify::surplus` does.
 
 use std::ops::Range;
 use std::time::Duration;
@@ -9,11 +9,7 @@ use crate::kafka::cluster::{Cluster, Lane};
 use crate::kafka::cursor::Cursor;
 use crate::kafka::offsets::{OffsetKind, list_offsets};
 use crate::kafka::visible::{ReadError, ReadOptions, VisibleReader};
-use crate::kafka::words::same;
 use crate::wire::records::Record;
-
-/// Offsets of the first window that is compared. Each further one, towards the beginning, is twice as long.
-const FIRST_WINDOW: i64 = 1_000;
 
 /// Both clusters, with the topic's id on each.
 #[derive(Debug)]
@@ -76,50 +72,6 @@ impl Sides {
                 partition: partition.clone(),
             }
         })
-    }
-
-    /// An offset below which both logs are equal. Compares windows from the end on, until a whole one is equal: the logs of a mirror
-    /// have one common beginning.
-    pub(super) async fn first_difference(
-        &self,
-        partition: &TopicPartition,
-        ends: &Ends,
-    ) -> Result<i64, RescueError> {
-        let floor = ends.destination_start.max(ends.source_start);
-        let mut end = ends.destination_stable.min(ends.source_end);
-        let mut window = FIRST_WINDOW;
-        while end > floor {
-            let from = end.saturating_sub(window).max(floor);
-            if self.is_equal(partition, from..end).await? {
-                return Ok(end);
-            }
-            end = from;
-            window = window.saturating_mul(2);
-        }
-        // The source has removed its records below the floor, so nobody can compare them.
-        Ok(ends.destination_start)
-    }
-
-    /// True if consumers see the same records in this range of both logs, and at least one.
-    async fn is_equal(
-        &self,
-        partition: &TopicPartition,
-        range: Range<i64>,
-    ) -> Result<bool, ReadError> {
-        let of = |cluster: &Cluster, topic_id| {
-            let reader = self.reader(cluster, partition, topic_id, range.clone(), true);
-            Cursor::new(Some(reader))
-        };
-        let mut there = of(&self.source, self.source_topic_id);
-        let mut here = of(&self.destination, self.destination_topic_id);
-        let mut found = false;
-        loop {
-            match (there.next().await?, here.next().await?) {
-                (None, None) => return Ok(found),
-                (Some(theirs), Some(ours)) if same(&theirs, &ours) => found = true,
-                _ => return Ok(false),
-            }
-        }
     }
 
     fn reader(

@@ -1,0 +1,407 @@
+//! The history of a partition: who wrote which offsets, and how far a mirror copied. Must not read logs or state topics.
+//!
+//! A *round* is the work of one mirror on a partition, from the comparison of both logs to the stop. The owner records it in the state topic
+//! of its destination. The newest round in the state topics of both clusters says which records both logs have.
+//!
+//! ```text
+//!  log start        written_from              copied_end     log_end
+//!      │ there before   │ written by the mirror    │ control records │ written by clients after the stop
+//! ```
+
+use super::align::Shared;
+use super::recreate::OnDivergence;
+use super::state::PartitionState;
+use super::state_log::{LastMirrorEpochsValue, PartitionValue};
+use super::types::{LeaderEpoch, TopicId};
+
+/// One round of a partition.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct History {
+    /// The topic that was read.
+    pub source_topic_id: TopicId,
+    /// The topic that was written.
+    pub destination_topic_id: TopicId,
+    /// Counts the rounds between these two topics, in both directions. Clocks of two clusters cannot order them.
+    pub round: i32,
+    /// The first offset that the mirror wrote in this round.
+    pub written_from: i64,
+    /// Both logs had the same records below this offset, when the record was written.
+    pub copied_end: i64,
+    /// The source's leader epoch at `copied_end`. The source has lost the copied record at an offset with a later epoch.
+    pub source_epoch: LeaderEpoch,
+    /// The end of the destination's log at the stop, with the control records of the stop. `None` before the stop.
+    pub log_end: Option<i64>,
+}
+
+impl History {
+    /// A stopped round of which only the topics are known.
+    pub fn unknown((source_topic_id, destination_topic_id): (TopicId, TopicId)) -> Self {
+        Self {
+            source_topic_id,
+            destination_topic_id,
+            round: 1,
+            written_from: 0,
+            copied_end: 0,
+            source_epoch: LeaderEpoch::NONE,
+            log_end: Some(0),
+        }
+    }
+
+    /// The round of a version that recorded only the log end of its stop. That version ended the log with one control record.
+    pub fn of_last_mirror(ids: (TopicId, TopicId), last: LastMirrorEpochsValue) -> Self {
+        let log_end = last.last_mirror_offset.max(0);
+        Self {
+            copied_end: log_end.saturating_sub(1).max(0),
+            source_epoch: last.last_mirror_epoch,
+            log_end: Some(log_end),
+            ..Self::unknown(ids)
+        }
+    }
+
+    /// The ids of the source topic and of the destination topic.
+    pub fn ids(&self) -> (TopicId, TopicId) {
+        (self.source_topic_id, self.destination_topic_id)
+    }
+}
+
+/// The mirror of a round, as seen by the mirror that is to copy the partition now.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Author {
+    /// This mirror.
+    Itself,
+    /// Another mirror, or a deleted one, in the same direction.
+    Another,
+    /// A mirror in the other direction.
+    Reverse,
+}
+
+/// A round and its mirror.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Fact {
+    /// The round.
+    pub history: History,
+    /// Its mirror.
+    pub author: Author,
+}
+
+impl Fact {
+    /// True for a round of this mirror that was not stopped.
+    pub fn goes_on(&self) -> bool {
+        self.author == Author::Itself && self.history.log_end.is_none()
+    }
+}
+
+impl Shared {
+    /// Takes the newest of these rounds. Two rounds have the same number if a mirror could not read the other state topic.
+    pub fn of(facts: impl IntoIterator<Item = Fact>) -> Self {
+        let order = |fact: &Fact| (fact.history.round, fact.goes_on(), fact.history.copied_end);
+        let fact = facts.into_iter().max_by_key(order);
+        Self {
+            below: fact.map_or(0, |fact| fact.history.copied_end),
+            from_destination: fact.is_some_and(|fact| fact.author == Author::Reverse),
+            fact,
+            adopted_below: None,
+        }
+    }
+
+    /// Adds the adopted offset of the partition's state, unless it is about an earlier round or another topic.
+    pub fn with_state(self, state: &PartitionValue) -> Self {
+        let is_compared = match state.state {
+            PartitionState::Stopped => false,
+            PartitionState::LogTruncation => self.running().is_some(),
+            _ => state.divergence.is_none(),
+        };
+        Self {
+            adopted_below: (is_compared && state.adopted_below >= 0).then_some(state.adopted_below),
+            ..self
+        }
+    }
+
+    /// The round of this mirror, if it is the newest and was not stopped.
+    pub fn running(self) -> Option<History> {
+        self.fact.filter(Fact::goes_on).map(|fact| fact.history)
+    }
+
+    /// The destination's log may start up to this offset, although the source's starts lower. The destination had its own retention between
+    /// two rounds.
+    pub fn removable_below(self) -> i64 {
+        match self.running() {
+            Some(running) if running.round > 1 => running.written_from.min(running.copied_end),
+            Some(_) => 0,
+            None => self.below,
+        }
+    }
+
+    /// Below this offset clients wrote to the destination, so its log may have aborted transactions.
+    pub fn written_by_clients_below(self) -> i64 {
+        match (self.running(), self.fact) {
+            (Some(running), _) => running.written_from,
+            (None, Some(_)) => i64::MAX,
+            (None, None) => self.adopted_below.unwrap_or(0),
+        }
+    }
+
+    /// True if a control record at `offset`, in the log that the round wrote, is no copy. So the other log may have a record there.
+    pub fn is_of_stop(self, offset: i64) -> bool {
+        self.fact.is_some_and(|Fact { history, .. }| {
+            (history.copied_end..history.log_end.unwrap_or(history.written_from)).contains(&offset)
+        })
+    }
+
+    /// The end of the destination's log when it was stopped, if that stop ended the newest round.
+    pub fn stopped_end(self) -> Option<i64> {
+        let fact = self.fact.filter(|_| !self.from_destination)?;
+        fact.history.log_end
+    }
+}
+
+/// The partitions of a topic that were stopped at the destination, with their log ends at that time. `None` if the policy removes the
+/// control records of a stop at once: a later deletion would come without a warning.
+pub fn stopped_ends(topic: &[Shared], policy: OnDivergence) -> Option<Vec<(i32, i64)>> {
+    let ends = (0..).zip(topic);
+    let ends = ends.filter_map(|(index, shared)| Some((index, shared.stopped_end()?)));
+    (policy == OnDivergence::Fail).then(|| ends.collect())
+}
+
+/// The warning for a partition whose source ends at `offset`, where the destination has the control record of a stop.
+pub fn behind_stop(offset: i64) -> String {
+    format!(
+        "the source ends at offset {offset}, where the destination has the control record of a stop; the partition becomes FAILED when the \
+         source gets a record there; on_divergence = \"truncate\" or \"recreate\" removes the control record"
+    )
+}
+
+/// How far the owner of a partition knows both logs to be equal.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct OwnRound {
+    /// The round as it stands. `None` until this owner has compared both logs.
+    round: Option<History>,
+    /// Later offsets are no copies, or not all of them.
+    is_final: bool,
+    /// The end of the destination's log before the control record of a stop.
+    end_before_stop: Option<i64>,
+}
+
+impl OwnRound {
+    /// Both logs are equal below `equal_end`, and the destination's ends at `log_end`.
+    pub fn compared(
+        &mut self,
+        ids: (TopicId, TopicId),
+        shared: Shared,
+        (equal_end, log_end): (i64, i64),
+        source_epoch: LeaderEpoch,
+    ) {
+        let known = self.round.filter(|round| round.ids() == ids);
+        let round = match (known.or_else(|| shared.running()), shared.fact) {
+            (Some(running), _) => running.round,
+            (None, Some(fact)) => fact.history.round.saturating_add(1),
+            (None, None) => 1,
+        };
+        let written_from = shared.adopted_below.unwrap_or(log_end).min(log_end);
+        let cap = known.filter(|_| self.is_final);
+        self.round = Some(History {
+            round,
+            written_from,
+            copied_end: cap.map_or(equal_end, |known| known.copied_end.min(equal_end)),
+            source_epoch,
+            log_end: None,
+            ..History::unknown(ids)
+        });
+    }
+
+    /// The destination has acknowledged the offsets below `end`.
+    pub fn acknowledged(&mut self, end: i64, source_epoch: LeaderEpoch) {
+        if let Some(round) = self.round.as_mut().filter(|_| !self.is_final) {
+            (round.copied_end, round.source_epoch) = (end, source_epoch);
+        }
+    }
+
+    /// The next offsets may lack records of the source: a stop leaves out open transactions, or writes its control record.
+    pub fn finish(&mut self) {
+        self.is_final = true;
+    }
+
+    /// The logs differ at `offset`.
+    pub fn differs_at(&mut self, offset: i64) {
+        if let Some(round) = &mut self.round {
+            round.copied_end = round.copied_end.min(offset);
+        }
+    }
+
+    /// A stop has found the end of the destination's log, without a comparison.
+    pub fn found_end(&mut self, end: i64) {
+        self.finish();
+        self.end_before_stop.get_or_insert(end);
+        self.differs_at(end);
+    }
+
+    /// The round as it stands, if it is about these topics.
+    pub fn round(&self, ids: (TopicId, TopicId)) -> Option<History> {
+        self.round.filter(|round| round.ids() == ids)
+    }
+
+    /// The round after a stop at `log_end`. `recorded` is the last round of this mirror in the state topic. `was_copying` is true if the stop
+    /// began in MIRRORING.
+    pub fn stopped(
+        &self,
+        ids: (TopicId, TopicId),
+        recorded: Option<History>,
+        was_copying: bool,
+        log_end: i64,
+    ) -> History {
+        let last = self.round(ids).unwrap_or_else(|| {
+            let recorded = recorded.filter(|round| round.ids() == ids);
+            let recorded = recorded.unwrap_or_else(|| History::unknown(ids));
+            match self.end_before_stop {
+                // An earlier owner copied up to here. Without the epoch, a later comparison must prove it.
+                Some(end) if was_copying && end > recorded.written_from => History {
+                    copied_end: end,
+                    source_epoch: LeaderEpoch::NONE,
+                    ..recorded
+                },
+                _ => recorded,
+            }
+        });
+        History {
+            copied_end: last.copied_end.min(log_end),
+            log_end: Some(log_end),
+            ..last
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const IDS: (TopicId, TopicId) = (TopicId([1; 16]), TopicId([2; 16]));
+    const EPOCH: LeaderEpoch = LeaderEpoch(3);
+
+    fn history(round: i32, written_from: i64, copied_end: i64, log_end: Option<i64>) -> History {
+        History {
+            round,
+            written_from,
+            copied_end,
+            source_epoch: EPOCH,
+            log_end,
+            ..History::unknown(IDS)
+        }
+    }
+
+    fn after(author: Author, history: History) -> Shared {
+        Shared::of([Fact { history, author }])
+    }
+
+    #[test]
+    fn the_newest_round_counts_although_an_older_one_went_further() {
+        let fact = |author, round, copied_end, log_end| Fact {
+            history: history(round, 0, copied_end, log_end),
+            author,
+        };
+        let first = fact(Author::Itself, 1, 1_000, Some(1_001));
+        for (second, below, from_destination) in [
+            (fact(Author::Reverse, 2, 950, Some(951)), 950, true),
+            (fact(Author::Reverse, 2, 900, None), 900, true),
+            (fact(Author::Another, 3, 20, Some(20)), 20, false),
+            (fact(Author::Reverse, 1, 2_000, Some(2_001)), 2_000, true),
+        ] {
+            let shared = Shared::of([first, second]);
+            assert_eq!(
+                (shared.below, shared.from_destination),
+                (below, from_destination)
+            );
+        }
+    }
+
+    #[test]
+    fn only_an_ordinary_topic_has_its_own_retention_and_transactions() {
+        for (shared, removable_below, clients_below) in [
+            (Shared::default(), 0, 0),
+            (
+                Shared {
+                    adopted_below: Some(7),
+                    ..Shared::default()
+                },
+                0,
+                7,
+            ),
+            (after(Author::Itself, history(1, 7, 50, None)), 0, 7),
+            (after(Author::Itself, history(2, 7, 50, None)), 7, 7),
+            (
+                after(Author::Itself, history(1, 0, 50, Some(51))),
+                50,
+                i64::MAX,
+            ),
+            (
+                after(Author::Reverse, history(1, 0, 50, Some(51))),
+                50,
+                i64::MAX,
+            ),
+        ] {
+            assert_eq!(
+                (shared.removable_below(), shared.written_by_clients_below()),
+                (removable_below, clients_below),
+                "{shared:?}"
+            );
+        }
+    }
+
+    #[test]
+    fn a_stop_may_write_any_number_of_control_records() {
+        for (history, offsets) in [
+            (history(1, 0, 50, Some(50)), vec![]),
+            (history(1, 0, 50, Some(52)), vec![50, 51]),
+            // The next round began behind the control record.
+            (history(2, 51, 50, None), vec![50]),
+            (history(2, 51, 60, None), vec![]),
+        ] {
+            let shared = after(Author::Itself, history);
+            let found: Vec<i64> = (0..99).filter(|at| shared.is_of_stop(*at)).collect();
+            assert_eq!(found, offsets);
+        }
+    }
+
+    #[test]
+    fn a_round_ends_with_the_last_copied_offset() {
+        let mut own = OwnRound::default();
+        let before = after(Author::Reverse, history(4, 0, 10, Some(11)));
+        own.compared(IDS, before, (10, 10), LeaderEpoch(1));
+        own.acknowledged(30, EPOCH);
+        // A resume stays in its round.
+        let before = Shared {
+            adopted_below: Some(10),
+            ..before
+        };
+        own.compared(IDS, before, (30, 30), EPOCH);
+        assert_eq!(own.round(IDS), Some(history(5, 10, 30, None)));
+        // The stop leaves out an open transaction, resumes, and writes its control record.
+        own.finish();
+        own.acknowledged(40, EPOCH);
+        own.compared(IDS, before, (40, 40), EPOCH);
+        own.acknowledged(41, EPOCH);
+        let stopped = own.stopped(IDS, None, true, 41);
+        assert_eq!(stopped, history(5, 10, 30, Some(41)));
+    }
+
+    #[test]
+    fn a_stop_without_a_comparison_claims_no_more_than_is_known() {
+        let recorded = history(2, 10, 20, None);
+        let unproved = History {
+            source_epoch: LeaderEpoch::NONE,
+            ..history(2, 10, 90, Some(91))
+        };
+        let nothing = History {
+            log_end: Some(91),
+            ..History::unknown(IDS)
+        };
+        for (recorded, was_copying, wanted) in [
+            (Some(recorded), true, unproved),
+            (Some(recorded), false, history(2, 10, 20, Some(91))),
+            (None, false, nothing),
+        ] {
+            let mut own = OwnRound::default();
+            own.found_end(90);
+            assert_eq!(own.stopped(IDS, recorded, was_copying, 91), wanted);
+        }
+    }
+}

@@ -1,0 +1,55 @@
+//! Makes the comparison with which a mirror begins, for commands that say what `run` will do. Must not decide in another way than the mirror.
+
+use std::time::Duration;
+
+use super::alignment::{Alignment, Question, align};
+use super::{BothTopics, VerifyOptions, read_ends};
+use crate::domain::align::Shared;
+use crate::domain::append::producer_id;
+use crate::domain::history::stopped_ends;
+use crate::domain::recreate::OnDivergence;
+use crate::domain::state_log::{MirrorPartition, PartitionValue};
+
+impl BothTopics<'_> {
+    /// Compares a partition as its owner will. `state` is its recorded state, and `shared` has the history of all partitions of the topic.
+    pub(crate) async fn foresee(
+        self,
+        key: &MirrorPartition,
+        state: &PartitionValue,
+        shared: &[Shared],
+        policy: OnDivergence,
+        timeout: Duration,
+    ) -> Alignment {
+        let partition = &key.partition;
+        let options = VerifyOptions {
+            request_timeout: timeout,
+            ..VerifyOptions::default()
+        };
+        let mut ends = read_ends(self.destination, std::slice::from_ref(partition), &options).await;
+        let end = match ends.remove(partition) {
+            Some(Ok(ends)) => ends.high_watermark,
+            Some(Err(reason)) => return Alignment::Unavailable(format!("destination: {reason}")),
+            None => return Alignment::Unavailable("the destination does not answer".to_owned()),
+        };
+        let place = usize::try_from(partition.partition).ok();
+        let own = place.and_then(|place| shared.get(place).copied());
+        let own = own.unwrap_or_default();
+        let question = Question {
+            source: self.source.clone(),
+            destination: self.destination.clone(),
+            partition: partition.clone(),
+            source_topic_id: self.source_id,
+            destination_topic_id: self.destination_id,
+            ours: (0..=state.producer_generation)
+                .map(|generation| producer_id(&key.mirror, partition, generation))
+                .collect(),
+            destination_log_end_offset: end,
+            mirrored_before: own.adopted_below.is_some(),
+            shared: own,
+            stopped_ends: stopped_ends(shared, policy),
+            stops: false,
+            timeout,
+        };
+        Box::pin(align(question)).await
+    }
+}

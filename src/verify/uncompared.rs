@@ -1,0 +1,88 @@
+//! Judges the records of a destination that cannot be compared, because the source has removed their offsets. Must not change a log.
+//!
+//! The history says up to which offset they were copied. The log that was read then may have lost its tail since, and may have other records
+//! at the same offsets now. Those records have a later leader epoch.
+
+use super::ends::Ends;
+use super::pass::Unread;
+use super::report::LogRange;
+use super::sides::Sides;
+use crate::domain::align::Shared;
+use crate::domain::append::is_of_truemirror;
+use crate::domain::types::LeaderEpoch;
+use crate::kafka::cluster::Side;
+use crate::wire::empties::is_empty;
+
+/// Both logs, and their history.
+#[derive(Debug)]
+pub(super) struct Uncompared<'a> {
+    pub(super) sides: &'a Sides,
+    pub(super) shared: Shared,
+    pub(super) source: Ends,
+    pub(super) destination: Ends,
+}
+
+impl Uncompared<'_> {
+    /// The first offset below the source's log start with a record that the source may never have had.
+    pub(super) async fn own_from(&self) -> Result<Option<i64>, Unread> {
+        let end = self.source.log_start.min(self.destination.last_stable);
+        if self.destination.log_start >= end {
+            return Ok(None);
+        }
+        let copied_end = self.copied_end().await?;
+        // The mirror has copied on since its round was last recorded.
+        let running = self.shared.running();
+        let running = running.filter(|round| copied_end >= round.copied_end);
+        let start = copied_end.max(self.destination.log_start);
+        let range = LogRange { start, end };
+        let mut reader = self.sides.reader(Side::Destination, range, true).sparing();
+        while let Some(batch) = reader.next().await.map_err(Unread::destination)? {
+            let Some(first) = batch.records.first() else {
+                continue;
+            };
+            let is_ours = is_of_truemirror(batch.producer_id);
+            if is_ours && batch.records.iter().all(is_empty) {
+                // The fillers of a prefix.
+                continue;
+            }
+            if !is_ours || running.is_none_or(|round| batch.base_offset < round.written_from) {
+                return Ok(Some(first.offset));
+            }
+        }
+        Ok(None)
+    }
+
+    /// The end of the records that the newest round copied, and that the log from which it read has not lost.
+    pub(super) async fn copied_end(&self) -> Result<i64, Unread> {
+        let Some(history) = self.shared.fact.map(|fact| fact.history) else {
+            return Ok(0);
+        };
+        let (side, ends) = match self.shared.from_destination {
+            true => (Side::Destination, self.destination),
+            false => (Side::Source, self.source),
+        };
+        let end = history.copied_end.min(ends.high_watermark);
+        if ends.log_start >= end {
+            return Ok(end);
+        }
+        if history.source_epoch == LeaderEpoch::NONE {
+            // Without proof, the records of an old source count as its own.
+            return Ok(if side == Side::Source { end } else { 0 });
+        }
+        // A binary search for the end of the epoch. The first probe is at the last offset, which settles the usual case.
+        let (mut kept, mut lost) = (ends.log_start, end);
+        let mut start = end.saturating_sub(1);
+        while kept < lost {
+            let range = LogRange { start, end: lost };
+            let batch = self.sides.reader(side, range, false).sparing().next().await;
+            match batch.map_err(|error| Unread { side, error })? {
+                Some(batch) if batch.leader_epoch <= history.source_epoch => {
+                    kept = batch.end_offset.min(lost);
+                }
+                _ => lost = start,
+            }
+            start = kept.midpoint(lost);
+        }
+        Ok(if kept > ends.log_start { kept } else { 0 })
+    }
+}

@@ -1,0 +1,76 @@
+//! The history of a partition as fields of state records and of WriteMirrorStates. Must not decide what it means.
+
+use super::schema::wire_struct;
+use crate::domain::history::History;
+use crate::domain::types::{LeaderEpoch, TopicId};
+
+wire_struct! {
+    /// Value of type 7.
+    pub struct HistoryFields {
+        /// The topic that was read.
+        source_topic_id: TopicId [0..],
+        /// The topic that was written; all zero: there is no history.
+        destination_topic_id: TopicId [0..],
+        /// Counts the rounds between these two topics, in both directions.
+        round: i32 [0..],
+        /// The first offset that the mirror wrote in this round.
+        written_from: i64 [0..],
+        /// Both logs had the same records below this offset.
+        copied_end: i64 [0..],
+        /// The source's leader epoch at `copied_end`.
+        source_epoch: LeaderEpoch [0..] = LeaderEpoch::NONE,
+        /// The end of the destination's log at the stop; -1: not stopped.
+        log_end: i64 [0..] = -1,
+    }
+}
+
+wire_struct! {
+    /// An element in the value of type 6.
+    pub struct PartitionHistoryFields {
+        /// The partition's index.
+        partition: i32 [0..],
+        /// Its last round.
+        history: HistoryFields [0..],
+    }
+}
+
+impl From<History> for HistoryFields {
+    fn from(history: History) -> Self {
+        Self {
+            source_topic_id: history.source_topic_id,
+            destination_topic_id: history.destination_topic_id,
+            round: history.round,
+            written_from: history.written_from,
+            copied_end: history.copied_end,
+            source_epoch: history.source_epoch,
+            log_end: history.log_end.unwrap_or(-1),
+        }
+    }
+}
+
+impl From<&HistoryFields> for History {
+    fn from(fields: &HistoryFields) -> Self {
+        Self {
+            source_topic_id: fields.source_topic_id,
+            destination_topic_id: fields.destination_topic_id,
+            round: fields.round,
+            written_from: fields.written_from,
+            copied_end: fields.copied_end,
+            source_epoch: fields.source_epoch,
+            log_end: (fields.log_end >= 0).then_some(fields.log_end),
+        }
+    }
+}
+
+impl From<&(i32, History)> for PartitionHistoryFields {
+    fn from(&(partition, history): &(i32, History)) -> Self {
+        let history = history.into();
+        Self { partition, history }
+    }
+}
+
+impl From<&PartitionHistoryFields> for (i32, History) {
+    fn from(fields: &PartitionHistoryFields) -> Self {
+        (fields.partition, (&fields.history).into())
+    }
+}
