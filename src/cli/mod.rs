@@ -117,8 +117,8 @@ pub enum Command {
     /// The topics must match mirror.topics.include in the configuration, and no other mirror may have them. To leave out topics, use
     /// mirror.topics.exclude.
     ///
-    /// A stopped topic differs from its source. With mirror.policy.on_divergence = "fail" it becomes FAILED. With "recreate"
-    /// truemirror deletes the copy and copies the topic from the beginning.
+    /// A stopped topic continues if the source has all of its records at the same offsets. Otherwise mirror.policy.on_divergence
+    /// decides: with "fail" it becomes FAILED, and with "recreate" truemirror deletes it and copies it from the beginning.
     #[command(after_help = START_HELP)]
     Start(operate::StartArgs),
     /// Stop copying topics until you resume them
@@ -132,7 +132,7 @@ pub enum Command {
     /// Fail over: make the copies ordinary, writable topics. One-way
     ///
     /// Copies the last records from the source, sets the topic configs back and makes the copies writable. It also works while the
-    /// source is down. To mirror a stopped topic again, you must copy it from the beginning; pause is reversible. The command asks for
+    /// source is down. To continue a stopped topic later, you need a failback first; pause is reversible. The command asks for
     /// confirmation. Without a terminal it needs --yes.
     ///
     /// With --dry-run the command changes nothing. It shows what a failover would lose if the source died now.

@@ -66,8 +66,9 @@ const NOTES: [(&str, &str); 4] = [
     ),
     (
         "mirror.policy",
-        "# \"recreate\" DELETES each topic here that differs, and copies it from the beginning. Records that only this cluster has go to a\n\
-         # topic NAME.diverged.TIME first.",
+        "# A topic here continues if the source has all of its records, as after a planned failover. \"recreate\" DELETES each other topic,\n\
+         # and copies it from the beginning. Records that only this cluster has go to a topic NAME.diverged.TIME first.\n\
+         # truemirror plan shows which topics continue. \"truncate\" removes only these records (docs/runbook.md).",
     ),
 ];
 
@@ -113,7 +114,8 @@ fn reversed(tables: &Table, name: &str) -> String {
 
     let mut out = format!(
         "# The way back of mirror {name}. Run truemirror with this file beside the brokers of the old source.\n\
-         # Look at the lines with FILL IN and CHECK. Then run truemirror check with this file: it says what is missing.\n"
+         # Look at the lines with FILL IN and CHECK. Then run truemirror check with this file: it says what is missing.\n\
+         # After an earlier failback the topics here are stopped: truemirror start --mirror {back} --all\n"
     );
     tables.insert("destination".to_owned(), Value::Table(destination));
     let marks = Marks {

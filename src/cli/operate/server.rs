@@ -109,7 +109,7 @@ pub enum OperateError {
     Config(#[from] ConfigErrors),
     /// `stop` without a terminal and without `--yes`.
     #[error(
-        "stop is one-way: to mirror a stopped topic again, you must copy it from the beginning (pause is reversible). \
+        "stop is one-way: to continue a stopped topic later, you need a failback first (pause is reversible). \
          There is no terminal for the confirmation: add --yes to stop the topics, or --dry-run to see the effect."
     )]
     NoConsent,
