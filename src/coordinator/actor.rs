@@ -35,6 +35,9 @@ const FAILURES_SAID: u32 = 8;
 /// Pause after another process took over a partition that the group still assigns to us. The group catches up in this time.
 const DEPOSED_PAUSE: Duration = Duration::from_secs(5);
 
+/// Pause between two looks at a lease that has ended.
+const LEASE_PAUSE: Duration = Duration::from_millis(100);
+
 /// Called when the records of a request are in the log. Dropped if their outcome is unknown.
 pub(super) type Answer = Box<dyn FnOnce() + Send>;
 
@@ -129,6 +132,13 @@ impl Actor {
                 "taking over a state partition from another process"
             );
         }
+        // The record of a former coordinator would depose the present one.
+        while !(self.may_decide)() {
+            tokio::select! {
+                () = stop.cancelled() => return Ok(()),
+                () = refuse(&mut self.jobs, LEASE_PAUSE) => {}
+            }
+        }
         let mut first = shard.overtaken();
         if !shard.is_taken_over() {
             self.log.confirm_topic().await?;
@@ -191,6 +201,7 @@ impl Actor {
                         answer();
                     }
                 }
+                None if !(self.may_decide)() => repeat_at = Instant::now() + LEASE_PAUSE,
                 None => {
                     let record = self.coordinator_record();
                     self.log.append(shard, record).await?;

@@ -6,31 +6,28 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::future::join_all;
 use tokio::sync::{mpsc, oneshot, watch};
 use tracing::{debug, info};
 
 use super::actor::Job;
-use super::messages::{read_answers, read_request, write_answers, write_request};
 use super::model::ReadModel;
 use crate::domain::acls::AclRule;
 use crate::domain::desired::Wanted;
 use crate::domain::error_chain::chain;
 use crate::domain::route;
-use crate::domain::shard::{Draft, PartitionWrite, Refusal, TopicChange};
+use crate::domain::shard::{Draft, Refusal, TopicChange};
 #[cfg(test)]
 use crate::domain::state_log::StateRecord;
-use crate::domain::state_log::{
-    LastMirrorEpochsValue, MirrorPartition, PartitionValue, TopicValue,
-};
-use crate::domain::types::{TopicId, TopicPartition};
+use crate::domain::state_log::{LastMirrorEpochsValue, PartitionValue, TopicValue};
+use crate::domain::types::TopicId;
 use crate::kafka::connect::Address;
-use crate::kafka::peer::{PeerError, Peers};
-use crate::metrics::{Metrics, StateWrite};
+use crate::kafka::group::Membership;
+use crate::kafka::peer::Peers;
+use crate::metrics::Metrics;
 use crate::wire::schema::Request;
 
 /// Time limit of a call to another process. The caller retries later.
-const PEER_TIMEOUT: Duration = Duration::from_secs(10);
+pub(super) const PEER_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Why a state was neither read nor written. All reasons are temporary: retry after a pause.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -44,6 +41,9 @@ pub enum Unavailable {
     /// The queue of the state partition is full.
     #[error("too many requests wait for this state")]
     Busy,
+    /// The writer and the coordinator are in different generations of the group, so the partition may have another owner.
+    #[error("the writer is in another generation of the group than the coordinator")]
+    OtherGeneration,
 }
 
 /// The answer to a write: the new state epoch, or an error.
@@ -66,6 +66,7 @@ pub struct Handle {
     pub(super) seats: watch::Receiver<Arc<BTreeMap<i32, Seat>>>,
     pub(super) loaded: watch::Receiver<BTreeSet<i32>>,
     pub(super) model: ReadModel,
+    pub(super) membership: watch::Receiver<Arc<Membership>>,
     pub(super) peers: Arc<Peers>,
     pub(super) incarnation: Arc<str>,
     pub(super) metrics: Metrics,
@@ -136,140 +137,8 @@ impl Handle {
         answered.await.map_err(|_| Unavailable::Loading)
     }
 
-    /// Calls `act` for each partition at the coordinator of its state, with one request per coordinator. The answers keep the order.
-    async fn each<A: Send + 'static, T: Clone + Send + 'static>(
-        &self,
-        asked: Vec<(MirrorPartition, A)>,
-        act: impl Fn(&mut Draft<'_>, &MirrorPartition, &A) -> T + Clone + Send + 'static,
-    ) -> Vec<Result<T, Unavailable>> {
-        let count = self.model.partitions();
-        let mut by_place: BTreeMap<i32, Vec<(usize, MirrorPartition, A)>> = BTreeMap::new();
-        let mut answers: Vec<Result<T, Unavailable>> =
-            std::iter::repeat_n(Err(Unavailable::NoCoordinator), asked.len()).collect();
-        for (at, (key, what)) in asked.into_iter().enumerate() {
-            let place = route::of_partition(&key.mirror, &key.partition, count);
-            by_place.entry(place).or_default().push((at, key, what));
-        }
-        let requests = by_place.into_iter().map(|(place, asked)| {
-            let act = act.clone();
-            async move {
-                let order: Vec<usize> = asked.iter().map(|(at, _, _)| *at).collect();
-                let all = move |draft: &mut Draft<'_>| {
-                    let each = asked.iter();
-                    each.map(|(_, key, what)| act(draft, key, what))
-                        .collect::<Vec<T>>()
-                };
-                let answers: Vec<Result<T, Unavailable>> = match self.ask(|_| place, all).await {
-                    Ok(answers) => answers.into_iter().map(Ok).collect(),
-                    Err(unavailable) => order.iter().map(|_| Err(unavailable)).collect(),
-                };
-                order.into_iter().zip(answers).collect::<Vec<_>>()
-            }
-        });
-        for (at, answer) in join_all(requests).await.into_iter().flatten() {
-            if let Some(place) = answers.get_mut(at) {
-                *place = answer;
-            }
-        }
-        answers
-    }
-
-    /// Writes states of partitions that this process coordinates, each independently, and returns their state epochs.
-    pub async fn write_here(
-        &self,
-        writes: Vec<(MirrorPartition, PartitionWrite)>,
-    ) -> Vec<WriteAnswer> {
-        self.each(writes, |draft, key, write| {
-            draft.write_partition(key, write)
-        })
-        .await
-    }
-
-    /// Reads states, and offsets of the last stop, of partitions that this process coordinates.
-    pub async fn read_here(&self, keys: Vec<MirrorPartition>) -> Vec<ReadAnswer> {
-        let asked = keys.into_iter().map(|key| (key, ())).collect();
-        self.each(asked, |draft, key, ()| {
-            (draft.partition(key).cloned(), draft.last_mirror(key))
-        })
-        .await
-    }
-
-    /// Writes states of a mirror's partitions at their coordinators, each independently.
-    pub async fn write(
-        &self,
-        mirror: &Arc<str>,
-        writes: Vec<(MirrorPartition, PartitionWrite)>,
-    ) -> Vec<WriteAnswer> {
-        let split = self.split(writes, |(key, _)| key);
-        let from_peers = split.there.into_iter().map(|(address, wanted, writes)| {
-            let request = write_request(mirror, &self.incarnation, &writes);
-            let peers = Arc::clone(&self.peers);
-            async move {
-                let response = peers.call(&address, &request, PEER_TIMEOUT).await;
-                of_peer(&address, wanted, response.map(write_answers))
-            }
-        });
-        let (here, there) = futures::join!(self.write_here(split.here), join_all(from_peers));
-        let answers = in_order(split.total, split.order, here, there);
-        for answer in &answers {
-            self.metrics.count_state_write(match answer {
-                Ok(Ok(_)) => StateWrite::Written,
-                Ok(Err(_)) => StateWrite::Refused,
-                Err(_) => StateWrite::Unavailable,
-            });
-        }
-        answers
-    }
-
-    /// Reads states of a mirror's partitions from their coordinators.
-    pub async fn read(&self, mirror: &Arc<str>, keys: Vec<MirrorPartition>) -> Vec<ReadAnswer> {
-        let split = self.split(keys, |key| key);
-        let from_peers = split.there.into_iter().map(|(address, wanted, keys)| {
-            let request = read_request(mirror, &keys);
-            let peers = Arc::clone(&self.peers);
-            async move {
-                let response = peers.call(&address, &request, PEER_TIMEOUT).await;
-                of_peer(&address, wanted, response.map(read_answers))
-            }
-        });
-        let (here, there) = futures::join!(self.read_here(split.here), join_all(from_peers));
-        in_order(split.total, split.order, here, there)
-    }
-
-    /// Groups requests by coordinator. Leaves out states without a known coordinator.
-    fn split<A>(&self, asked: Vec<A>, key: impl Fn(&A) -> &MirrorPartition) -> Split<A> {
-        let count = self.model.partitions();
-        let mut split = Split {
-            total: asked.len(),
-            order: Vec::new(),
-            here: Vec::new(),
-            there: Vec::new(),
-        };
-        let mut peers: BTreeMap<String, usize> = BTreeMap::new();
-        let seats = self.seats.borrow();
-        for (at, one) in asked.into_iter().enumerate() {
-            let partition = key(&one);
-            let place = route::of_partition(&partition.mirror, &partition.partition, count);
-            let name = partition.partition.clone();
-            if seats.contains_key(&place) {
-                split.order.push(at);
-                split.here.push(one);
-            } else if let Some(address) = self.elsewhere(place) {
-                let peer = *peers.entry(address.to_string()).or_insert_with(|| {
-                    split.there.push((address, Vec::new(), Vec::new()));
-                    split.there.len() - 1
-                });
-                if let Some((_, wanted, asked)) = split.there.get_mut(peer) {
-                    wanted.push((at, name));
-                    asked.push(one);
-                }
-            }
-        }
-        split
-    }
-
     /// The address of the coordinator of a state partition, if it is another process.
-    fn elsewhere(&self, place: i32) -> Option<Address> {
+    pub(super) fn elsewhere(&self, place: i32) -> Option<Address> {
         let value = self.model.coordinator(place)?;
         (value.incarnation != self.incarnation)
             .then(|| value.address.parse().ok())
@@ -644,60 +513,6 @@ impl Handle {
     }
 }
 
-/// Requests by coordinator.
-struct Split<A> {
-    total: usize,
-    /// The original position of each request in `here`.
-    order: Vec<usize>,
-    here: Vec<A>,
-    /// For each peer: its address, the original positions with partitions, and the requests.
-    there: Vec<(Address, Places, Vec<A>)>,
-}
-
-/// The original position of each partition.
-type Places = Vec<(usize, TopicPartition)>;
-
-/// The answers of a peer with their original positions. Leaves out partitions without an answer.
-fn of_peer<T>(
-    address: &Address,
-    wanted: Places,
-    answer: Result<BTreeMap<TopicPartition, Result<T, Unavailable>>, PeerError>,
-) -> Vec<(usize, Result<T, Unavailable>)> {
-    match answer {
-        Ok(mut found) => wanted
-            .into_iter()
-            .filter_map(|(at, partition)| Some((at, found.remove(&partition)?)))
-            .collect(),
-        Err(error) => {
-            debug!(peer = %address, error = %chain(&error), "the coordinator does not answer");
-            // The coordinator may have done the request.
-            let unknown = |(at, _)| (at, Err(Unavailable::Loading));
-            wanted.into_iter().map(unknown).collect()
-        }
-    }
-}
-
-/// All answers in the original order.
-fn in_order<T: Clone>(
-    total: usize,
-    order: Vec<usize>,
-    here: Vec<Result<T, Unavailable>>,
-    there: Vec<Vec<(usize, Result<T, Unavailable>)>>,
-) -> Vec<Result<T, Unavailable>> {
-    let mut answers: Vec<Result<T, Unavailable>> =
-        std::iter::repeat_n(Err(Unavailable::NoCoordinator), total).collect();
-    let all = order
-        .into_iter()
-        .zip(here)
-        .chain(there.into_iter().flatten());
-    for (at, answer) in all {
-        if let Some(place) = answers.get_mut(at) {
-            *place = answer;
-        }
-    }
-    answers
-}
-
 #[cfg(test)]
 impl Handle {
     /// Where nobody coordinates anything.
@@ -706,6 +521,7 @@ impl Handle {
             seats: watch::Sender::default().subscribe(),
             loaded: watch::Sender::default().subscribe(),
             model: ReadModel::default(),
+            membership: watch::Sender::default().subscribe(),
             peers: Arc::default(),
             incarnation: "i".into(),
             metrics,
@@ -736,25 +552,6 @@ mod tests {
     use tokio::time::timeout;
 
     use super::*;
-
-    #[tokio::test]
-    async fn a_write_that_nobody_can_take_is_counted_as_such() {
-        let handle = Handle::of_reader(Vec::new());
-        let metrics = handle.metrics.clone();
-        let mirror: Arc<str> = "m".into();
-        let key = |index| MirrorPartition {
-            mirror: Arc::clone(&mirror),
-            partition: TopicPartition::new("t", index),
-        };
-        let writes = [0, 1].map(|index| (key(index), PartitionWrite::default()));
-        let answers = handle.write(&mirror, writes.to_vec()).await;
-        assert_eq!(answers.len(), 2);
-        assert!(answers.iter().all(Result::is_err), "{answers:?}");
-        let text = metrics.text().unwrap();
-        let counted = "truemirror_state_writes_total{outcome=\"unavailable\"} 2\n";
-        assert!(text.contains(counted), "{text}");
-        assert_eq!(handle.ready_partitions(), 1);
-    }
 
     #[tokio::test(start_paused = true)]
     async fn who_comes_to_coordinate_a_mirror_waits_for_nobody_else() {

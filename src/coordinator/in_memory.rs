@@ -13,6 +13,7 @@ use super::handle::{Handle, Seat};
 use super::model::ReadModel;
 use crate::domain::shard::{Draft, Shard};
 use crate::domain::state_log::StateRecord;
+use crate::kafka::group::Membership;
 use crate::metrics::Metrics;
 
 #[derive(Debug, Default)]
@@ -20,6 +21,8 @@ struct Inner {
     shard: Shard,
     log: Vec<StateRecord>,
     readers: Vec<ReadModel>,
+    /// The group as the coordinator knows it.
+    membership: watch::Sender<Arc<Membership>>,
     tasks: TaskTracker,
 }
 
@@ -40,6 +43,7 @@ impl InMemory {
         let handle = Handle {
             seats: watch::Sender::new(Arc::new(seats)).subscribe(),
             loaded: watch::Sender::new(BTreeSet::from([0])).subscribe(),
+            membership: self.0.lock().unwrap().membership.subscribe(),
             ..Handle::of_nobody(metrics)
         };
         handle.model.begin(1);
@@ -62,6 +66,18 @@ impl InMemory {
             }
         });
         handle
+    }
+
+    /// The group begins its next generation.
+    pub(crate) fn rebalance(&self) {
+        let inner = self.0.lock().unwrap();
+        inner
+            .membership
+            .send_modify(|now| Arc::make_mut(now).generation += 1);
+    }
+
+    pub(crate) fn generation(&self) -> i32 {
+        self.0.lock().unwrap().membership.borrow().generation
     }
 
     fn carry_out(&self, job: Job) -> super::actor::Answer {

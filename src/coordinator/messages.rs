@@ -23,6 +23,7 @@ pub fn unavailable(reason: Unavailable) -> (ErrorCode, Option<Arc<str>>) {
         Unavailable::Loading => ErrorCode::COORDINATOR_LOAD_IN_PROGRESS,
         Unavailable::NoCoordinator => ErrorCode::NOT_COORDINATOR,
         Unavailable::Busy => ErrorCode::COORDINATOR_NOT_AVAILABLE,
+        Unavailable::OtherGeneration => ErrorCode::ILLEGAL_GENERATION,
     };
     (code, Some(reason.to_string().into()))
 }
@@ -50,6 +51,7 @@ fn meaning(code: ErrorCode, words: Option<Arc<str>>) -> Result<Refusal, Unavaila
     match code {
         ErrorCode::NOT_COORDINATOR => Err(Unavailable::NoCoordinator),
         ErrorCode::COORDINATOR_NOT_AVAILABLE => Err(Unavailable::Busy),
+        ErrorCode::ILLEGAL_GENERATION => Err(Unavailable::OtherGeneration),
         ErrorCode::COORDINATOR_LOAD_IN_PROGRESS | ErrorCode::REQUEST_TIMED_OUT => {
             Err(Unavailable::Loading)
         }
@@ -63,6 +65,19 @@ fn diverged_topic_id(divergence: Option<Divergence>) -> TopicId {
     divergence
         .map(|found| found.destination_topic_id)
         .unwrap_or_default()
+}
+
+/// The name of the process in a write request. An owner appends its generation of the group.
+pub(super) fn writer(incarnation: &Arc<str>, generation: Option<i32>) -> Arc<str> {
+    match generation {
+        Some(generation) => format!("{incarnation}@{generation}").into(),
+        None => Arc::clone(incarnation),
+    }
+}
+
+/// The generation in the name of a writer. Commands and older processes name none.
+pub(crate) fn generation_of(writer: &str) -> Option<i32> {
+    writer.rsplit_once('@')?.1.parse().ok()
 }
 
 /// A write request for partitions of one mirror.

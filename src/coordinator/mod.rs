@@ -32,6 +32,7 @@ mod in_memory;
 mod log;
 pub mod messages;
 mod model;
+mod partitions;
 mod sharing;
 mod tail;
 mod topic;
@@ -173,6 +174,7 @@ impl Coordinators {
             seats: seats.subscribe(),
             loaded: loaded.subscribe(),
             model: model.clone(),
+            membership: parts.group.membership(),
             peers: Arc::new(Peers::new(parts.to_peers.clone())),
             incarnation: Arc::clone(&parts.incarnation),
             metrics: parts.metrics.clone(),

@@ -288,6 +288,8 @@ pub struct TopicValue {
     pub rescue_topic: Option<Arc<str>>,
     /// The records in `rescue_topic` are not deleted or cut yet. A repair that was interrupted continues with the same rescue topic.
     pub rescue_is_open: bool,
+    /// The number of partitions when the mirror began to copy into this destination topic.
+    pub first_partitions: Option<i32>,
 }
 
 impl TopicValue {
@@ -296,6 +298,14 @@ impl TopicValue {
         self.desired == DesiredState::Mirroring
             && self.recreating.is_none()
             && !self.restored_configs.is_empty()
+    }
+
+    /// True for a partition that was added while the topic was mirrored. Consumers of the copy may read it from its first offset on.
+    pub(crate) fn has_added(&self, partition: i32) -> bool {
+        !self.restored_configs.is_empty()
+            && self
+                .first_partitions
+                .is_some_and(|first| partition >= first)
     }
 
     /// True for a stopped topic that still has held configs or the ACL that denies Write.

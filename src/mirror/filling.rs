@@ -134,7 +134,13 @@ impl Mirror {
         let Some(cursor) = partition.machine.cursor() else {
             return true;
         };
-        let is_new = partition.is_new();
+        let topic = self
+            .parts
+            .states
+            .model()
+            .topic(&self.mirror, &partition.name.topic);
+        let is_added = topic.is_some_and(|topic| topic.has_added(partition.name.partition));
+        let is_new = partition.is_new() && !is_added;
         let (offsets, start) = match partition.life.beginning(cursor, &partition.logs, is_new) {
             Beginning::Record => {
                 // A prefix may be gone although the answer to its removal was lost.

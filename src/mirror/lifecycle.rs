@@ -213,6 +213,8 @@ impl Mirror {
         if self.unsaved.is_empty() || !self.parts.group.lease().may_decide() {
             return;
         }
+        // Read before the ownership is checked, so that the coordinator refuses the writes if the partitions move after the check.
+        let generation = self.membership.borrow().generation;
         let mut writes = Vec::new();
         let mut keys = Vec::new();
         for key in std::mem::take(&mut self.unsaved) {
@@ -247,7 +249,7 @@ impl Mirror {
         let (states, mirror) = (self.parts.states.clone(), Arc::clone(&self.mirror));
         self.asked.push(
             async move {
-                let answers = states.write(&mirror, writes).await;
+                let answers = states.write_as(Some(generation), &mirror, writes).await;
                 Event::Saved(
                     keys.into_iter()
                         .zip(answers)

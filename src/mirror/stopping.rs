@@ -89,6 +89,9 @@ impl Mirror {
             } else {
                 // The partition may be listed as a backlog, but a failover does not back off.
                 partition.listed_at = None;
+                // `sync` does not repeat a failed hold for a topic that is being stopped.
+                self.hold_asked.remove(&partition.name.topic);
+                self.begin_mirroring(key);
                 self.list(key);
             }
         } else {

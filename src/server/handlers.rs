@@ -9,7 +9,9 @@ use super::mirror_service::MirrorService;
 use super::service::Service;
 use super::show::of_mirror;
 use crate::coordinator::Unavailable;
-use crate::coordinator::messages::{read_result, refused, unavailable, write_of, write_result};
+use crate::coordinator::messages::{
+    generation_of, read_result, refused, unavailable, write_of, write_result,
+};
 use crate::domain::shard::{Refusal, TopicChange};
 use crate::domain::state::DesiredState;
 use crate::domain::state_log::MirrorPartition;
@@ -248,7 +250,7 @@ impl Service for MirrorService {
         &self,
         request: WriteMirrorStatesRequest,
     ) -> WriteMirrorStatesResponse {
-        let mirror = request.mirror_name;
+        let (mirror, generation) = (request.mirror_name, generation_of(&request.incarnation));
         let mut topics = Vec::new();
         for topic in request.topics {
             let name = topic.name;
@@ -269,7 +271,7 @@ impl Service for MirrorService {
                     ..WriteMirrorStatesResponse::default()
                 };
             };
-            let answers = self.inner.states.write_here(writes).await;
+            let answers = self.inner.states.write_here_as(generation, writes).await;
             topics.push(WriteMirrorStatesTopicResult {
                 partitions: topic
                     .partitions

@@ -183,6 +183,8 @@ wire_struct! {
         3 => rescue_topic: Option<Arc<str>> [0..],
         /// The records in the rescue topic are not deleted or cut yet.
         4 => rescue_is_open: bool [0..],
+        /// The number of partitions when the copy began; -1 if unknown.
+        5 => first_partitions: i32 [0..] = -1,
     }
 }
 
@@ -390,6 +392,7 @@ fn encode_value(value: &StateValue) -> Result<Bytes, EncodeError> {
             last_round_made: value.last_round_made,
             rescue_topic: value.rescue_topic.clone(),
             rescue_is_open: value.rescue_is_open,
+            first_partitions: value.first_partitions.unwrap_or(-1),
         }
         .encode(VALUE, &mut w),
         StateValue::Mirror(value) => MirrorFields {
@@ -554,6 +557,7 @@ fn decode_value(type_id: i16, bytes: Bytes) -> Result<StateValue, StateRecordErr
                 last_round_made: fields.last_round_made,
                 rescue_topic: fields.rescue_topic,
                 rescue_is_open: fields.rescue_is_open,
+                first_partitions: Some(fields.first_partitions).filter(|count| *count >= 0),
             })
         }
         STOPPED_TOPIC => {
@@ -681,6 +685,7 @@ mod tests {
                     last_round_made: true,
                     rescue_topic: Some("to.diverged.20261222T101500Z".into()),
                     rescue_is_open: true,
+                    first_partitions: Some(3),
                 })),
             },
             StateRecord {

@@ -94,11 +94,18 @@ impl Draft<'_> {
     }
 
     /// Records a topic before the mirror works on it. Keeps the desired state, the mark of a recreation with its id, the record of our ACL and
-    /// the name of the rescue topic.
+    /// the name of the rescue topic. Keeps the first number of partitions while the same destination topic is held.
     pub fn remember_topic(&mut self, mirror: &Arc<str>, topic: &Arc<str>, seen: TopicValue) {
         let key = topic_key(mirror, topic);
         let old = self.topic(mirror, topic);
+        let held = old.filter(|old| {
+            old.destination_topic_id == seen.destination_topic_id
+                && !old.restored_configs.is_empty()
+        });
         let new = TopicValue {
+            first_partitions: held
+                .and_then(|old| old.first_partitions)
+                .or(seen.first_partitions),
             desired: old.map(|old| old.desired).unwrap_or_default(),
             state_epoch: old.map(|old| old.state_epoch).unwrap_or_default(),
             recreating: old.and_then(|old| old.recreating),
@@ -174,6 +181,9 @@ impl Draft<'_> {
             // The rescue topic of an earlier recreation has other records.
             rescue_topic: old.rescue_topic.clone().filter(|_| !begins),
             rescue_is_open: is_open,
+            first_partitions: old
+                .first_partitions
+                .filter(|_| old.destination_topic_id == destination_topic_id),
             ..old.clone()
         };
         if new != old {

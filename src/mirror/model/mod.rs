@@ -67,7 +67,11 @@ impl World {
         let mirror = key().mirror;
         let remembered = operator.remember_mirror(Arc::clone(&mirror), "source".into(), false, 1);
         remembered.await.unwrap();
+        // The partition may have been added to a topic that consumers read.
+        let is_added = dice.random_ratio(1, 4);
         let topic = TopicValue {
+            first_partitions: Some(i32::from(!is_added)),
+            restored_configs: vec![("retention.ms".into(), None)],
             source_topic_id: source.topic_id(),
             destination_topic_id: destination.topic_id(),
             ..TopicValue::default()
@@ -93,7 +97,9 @@ impl World {
             sleep(Duration::from_millis(100)).await;
             world.retain();
         }
-        world.excuses.prefix_end = world.source.state().log.start;
+        if !is_added {
+            world.excuses.prefix_end = world.source.state().log.start;
+        }
         world.processes[0].give(true);
         world
     }
@@ -282,8 +288,29 @@ impl World {
         self.note(format!(
             "process {from} has released the partition: {released}"
         ));
-        self.owner = to;
-        self.processes[to].give(true);
+        self.rebalance(to);
+    }
+
+    /// The next generation of the group has this owner.
+    fn rebalance(&mut self, owner: usize) {
+        self.states.topic.rebalance();
+        self.owner = owner;
+        self.processes[owner].give(true);
+    }
+
+    /// The destination's leader is deposed again and again while small transactions are copied.
+    async fn depose(&mut self) {
+        self.note("the destination's leader is deposed and returns");
+        self.destination.change(|state| state.weather.deposed = 40);
+        for _ in 0..6 {
+            self.source.change(|state| {
+                let by = ProducerId(9);
+                state.log.write(state.epoch, 1, |_| true, Some(by));
+                state.log.end_transaction(state.epoch, by, true);
+            });
+            self.pause(1_500).await;
+        }
+        self.destination.change(|state| state.weather.deposed = 0);
     }
 
     /// The owner is frozen for longer than its session. The other process copies and removes records meanwhile. The former owner wakes
@@ -294,7 +321,7 @@ impl World {
         self.processes[from].freeze(true);
         self.processes[from].expire();
         sleep(Duration::from_secs(10)).await;
-        self.owner = to;
+        self.rebalance(to);
         self.thaw(to);
         self.write_plain();
         sleep(Duration::from_secs(10)).await;
@@ -304,8 +331,8 @@ impl World {
         self.processes[from].freeze(false);
         self.pause(3_000).await;
         if self.chance(30) {
-            self.owner = from;
             self.processes[to].release().await;
+            self.rebalance(from);
         }
         self.thaw(from);
     }
@@ -381,6 +408,7 @@ impl World {
                 }
                 8 if self.chance(20) => self.recover().await,
                 8 if with_source && self.chance(15) => self.oversleep().await,
+                8 if with_source && self.chance(15) => self.depose().await,
                 9 if with_source && self.chance(20) => self.deny().await,
                 9 if with_source && self.chance(20) => self.outrun().await,
                 7 if with_source => {

@@ -43,6 +43,7 @@ pub(super) struct States {
 /// Ends when it is dropped, as after a SIGKILL.
 pub(super) struct Process {
     pub(super) witness: Witness,
+    states: Arc<States>,
     group: GroupHandle,
     membership: watch::Sender<Arc<Membership>>,
     frozen: watch::Sender<bool>,
@@ -62,7 +63,7 @@ impl Process {
         let (membership, group) = GroupHandle::alone(Duration::from_secs(36_000));
         let metrics = Metrics::new("0").unwrap();
         let way = Arc::clone(states);
-        let states = states.topic.handle(metrics.clone(), move || {
+        let handle = states.topic.handle(metrics.clone(), move || {
             way.asked.notify_waiters();
             let (longest, failing) = match way.is_troubled.load(Ordering::Relaxed) {
                 true => (3_000, 30),
@@ -77,7 +78,7 @@ impl Process {
             cluster(Side::Source, Arc::new(source.clone())),
             cluster(Side::Destination, Arc::new(witness.clone())),
         );
-        let (parts, channels) = parts(clusters, states, group.clone(), metrics);
+        let (parts, channels) = parts(clusters, handle, group.clone(), metrics);
         let (frozen, is_frozen) = watch::channel(false);
         let mut tasks = JoinSet::new();
         let contact = Arc::clone(&parts.source_contact);
@@ -85,6 +86,7 @@ impl Process {
         tasks.spawn(freezable(run(parts), is_frozen));
         Self {
             witness,
+            states: Arc::clone(states),
             group,
             membership,
             frozen,
@@ -111,6 +113,7 @@ impl Process {
         let has_expired = self.has_expired.swap(false, Ordering::Relaxed);
         self.group.set_contact(true);
         self.tell(|now| {
+            now.generation = self.states.topic.generation();
             now.gaps += u64::from(has_expired);
             now.revoking.clear();
             now.mirror.clear();

@@ -254,11 +254,11 @@ pub(super) async fn hold(
     // The configs are those of the mirrored topic only if the source still has this topic.
     at_source(stage, topic, source_topic_id).await?;
     let here = at_destination(stage, topic).await?;
-    if !here.is_some_and(|here| is_same(destination_topic_id, &here)) {
+    let Some(here) = here.filter(|here| is_same(destination_topic_id, here)) else {
         return Err(StepError::Waiting(
             "the destination does not have the topic that is mirrored".into(),
         ));
-    }
+    };
     let connection = stage.destination.any(Lane::Control).await?;
     let found = describe(&connection, topic, stage.request_timeout).await?;
     let found = found.map_err(|refusal| describe_refused(topic, refusal))?;
@@ -281,6 +281,7 @@ pub(super) async fn hold(
         source_topic_id,
         destination_topic_id,
         restored_configs: restored_configs(&source, &held, &exclude, &before),
+        first_partitions: Some(count(&here)),
         ..TopicValue::default()
     };
     remember(stage, topic, remembered).await?;

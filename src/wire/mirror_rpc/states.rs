@@ -124,7 +124,8 @@ wire_struct! {
         stopped_topics: Vec<Arc<str>> [0..],
     }
     tagged {
-        /// Ours: the process that asks, for logs.
+        /// Ours: the process that asks. An owner appends `@` and its generation of the group; the coordinator refuses another
+        /// generation than its own with ILLEGAL_GENERATION.
         1000 => incarnation: Arc<str> [0..] = Arc::from(""),
     }
 }

@@ -1,0 +1,298 @@
+//! Reads and writes the states of partitions, with one request for each coordinator. Must not decide anything: the actor of the state
+//! partition does.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use futures::future::join_all;
+use tracing::debug;
+
+use super::handle::{Handle, PEER_TIMEOUT, ReadAnswer, Unavailable, WriteAnswer};
+use super::messages::{read_answers, read_request, write_answers, write_request, writer};
+use crate::domain::error_chain::chain;
+use crate::domain::route;
+use crate::domain::shard::{Draft, PartitionWrite};
+use crate::domain::state_log::MirrorPartition;
+use crate::domain::types::TopicPartition;
+use crate::kafka::connect::Address;
+use crate::kafka::peer::PeerError;
+use crate::metrics::StateWrite;
+
+impl Handle {
+    /// Calls `act` for each partition at the coordinator of its state, with one request per coordinator. The answers keep the order.
+    async fn each<A: Send + 'static, T: Clone + Send + 'static>(
+        &self,
+        asked: Vec<(MirrorPartition, A)>,
+        act: impl Fn(&mut Draft<'_>, &MirrorPartition, &A) -> T + Clone + Send + 'static,
+    ) -> Vec<Result<T, Unavailable>> {
+        let count = self.model.partitions();
+        let mut by_place: BTreeMap<i32, Vec<(usize, MirrorPartition, A)>> = BTreeMap::new();
+        let mut answers: Vec<Result<T, Unavailable>> =
+            std::iter::repeat_n(Err(Unavailable::NoCoordinator), asked.len()).collect();
+        for (at, (key, what)) in asked.into_iter().enumerate() {
+            let place = route::of_partition(&key.mirror, &key.partition, count);
+            by_place.entry(place).or_default().push((at, key, what));
+        }
+        let requests = by_place.into_iter().map(|(place, asked)| {
+            let act = act.clone();
+            async move {
+                let order: Vec<usize> = asked.iter().map(|(at, _, _)| *at).collect();
+                let all = move |draft: &mut Draft<'_>| {
+                    let each = asked.iter();
+                    each.map(|(_, key, what)| act(draft, key, what))
+                        .collect::<Vec<T>>()
+                };
+                let answers: Vec<Result<T, Unavailable>> = match self.ask(|_| place, all).await {
+                    Ok(answers) => answers.into_iter().map(Ok).collect(),
+                    Err(unavailable) => order.iter().map(|_| Err(unavailable)).collect(),
+                };
+                order.into_iter().zip(answers).collect::<Vec<_>>()
+            }
+        });
+        for (at, answer) in join_all(requests).await.into_iter().flatten() {
+            if let Some(place) = answers.get_mut(at) {
+                *place = answer;
+            }
+        }
+        answers
+    }
+
+    /// Writes states of partitions that this process coordinates, each independently, and returns their state epochs.
+    pub async fn write_here(
+        &self,
+        writes: Vec<(MirrorPartition, PartitionWrite)>,
+    ) -> Vec<WriteAnswer> {
+        self.write_here_as(None, writes).await
+    }
+
+    /// The same for an owner that had the partitions in this `generation` of the group. A partition gets another owner only in a later
+    /// generation, so no write of a former owner follows a write of the next one.
+    pub(crate) async fn write_here_as(
+        &self,
+        generation: Option<i32>,
+        writes: Vec<(MirrorPartition, PartitionWrite)>,
+    ) -> Vec<WriteAnswer> {
+        let membership = self.membership.clone();
+        let answers = self.each(writes, move |draft, key, write| {
+            if generation.is_some_and(|theirs| theirs != membership.borrow().generation) {
+                return Err(Unavailable::OtherGeneration);
+            }
+            Ok(draft.write_partition(key, write))
+        });
+        answers.await.into_iter().map(Result::flatten).collect()
+    }
+
+    /// Reads states, and offsets of the last stop, of partitions that this process coordinates.
+    pub async fn read_here(&self, keys: Vec<MirrorPartition>) -> Vec<ReadAnswer> {
+        let asked = keys.into_iter().map(|key| (key, ())).collect();
+        self.each(asked, |draft, key, ()| {
+            (draft.partition(key).cloned(), draft.last_mirror(key))
+        })
+        .await
+    }
+
+    /// Writes states of a mirror's partitions at their coordinators, each independently.
+    pub async fn write(
+        &self,
+        mirror: &Arc<str>,
+        writes: Vec<(MirrorPartition, PartitionWrite)>,
+    ) -> Vec<WriteAnswer> {
+        self.write_as(None, mirror, writes).await
+    }
+
+    /// The same for an owner: see [`Handle::write_here_as`].
+    pub(crate) async fn write_as(
+        &self,
+        generation: Option<i32>,
+        mirror: &Arc<str>,
+        writes: Vec<(MirrorPartition, PartitionWrite)>,
+    ) -> Vec<WriteAnswer> {
+        let writer = writer(&self.incarnation, generation);
+        let split = self.split(writes, |(key, _)| key);
+        let from_peers = split.there.into_iter().map(|(address, wanted, writes)| {
+            let request = write_request(mirror, &writer, &writes);
+            let peers = Arc::clone(&self.peers);
+            async move {
+                let response = peers.call(&address, &request, PEER_TIMEOUT).await;
+                of_peer(&address, wanted, response.map(write_answers))
+            }
+        });
+        let here = self.write_here_as(generation, split.here);
+        let (here, there) = futures::join!(here, join_all(from_peers));
+        let answers = in_order(split.total, split.order, here, there);
+        for answer in &answers {
+            self.metrics.count_state_write(match answer {
+                Ok(Ok(_)) => StateWrite::Written,
+                Ok(Err(_)) => StateWrite::Refused,
+                Err(_) => StateWrite::Unavailable,
+            });
+        }
+        answers
+    }
+
+    /// Reads states of a mirror's partitions from their coordinators.
+    pub async fn read(&self, mirror: &Arc<str>, keys: Vec<MirrorPartition>) -> Vec<ReadAnswer> {
+        let split = self.split(keys, |key| key);
+        let from_peers = split.there.into_iter().map(|(address, wanted, keys)| {
+            let request = read_request(mirror, &keys);
+            let peers = Arc::clone(&self.peers);
+            async move {
+                let response = peers.call(&address, &request, PEER_TIMEOUT).await;
+                of_peer(&address, wanted, response.map(read_answers))
+            }
+        });
+        let (here, there) = futures::join!(self.read_here(split.here), join_all(from_peers));
+        in_order(split.total, split.order, here, there)
+    }
+
+    /// Groups requests by coordinator. Leaves out states without a known coordinator.
+    fn split<A>(&self, asked: Vec<A>, key: impl Fn(&A) -> &MirrorPartition) -> Split<A> {
+        let count = self.model.partitions();
+        let mut split = Split {
+            total: asked.len(),
+            order: Vec::new(),
+            here: Vec::new(),
+            there: Vec::new(),
+        };
+        let mut peers: BTreeMap<String, usize> = BTreeMap::new();
+        let seats = self.seats.borrow();
+        for (at, one) in asked.into_iter().enumerate() {
+            let partition = key(&one);
+            let place = route::of_partition(&partition.mirror, &partition.partition, count);
+            let name = partition.partition.clone();
+            if seats.contains_key(&place) {
+                split.order.push(at);
+                split.here.push(one);
+            } else if let Some(address) = self.elsewhere(place) {
+                let peer = *peers.entry(address.to_string()).or_insert_with(|| {
+                    split.there.push((address, Vec::new(), Vec::new()));
+                    split.there.len() - 1
+                });
+                if let Some((_, wanted, asked)) = split.there.get_mut(peer) {
+                    wanted.push((at, name));
+                    asked.push(one);
+                }
+            }
+        }
+        split
+    }
+}
+
+/// Requests by coordinator.
+struct Split<A> {
+    total: usize,
+    /// The original position of each request in `here`.
+    order: Vec<usize>,
+    here: Vec<A>,
+    /// For each peer: its address, the original positions with partitions, and the requests.
+    there: Vec<(Address, Places, Vec<A>)>,
+}
+
+/// The original position of each partition.
+type Places = Vec<(usize, TopicPartition)>;
+
+/// The answers of a peer with their original positions. Leaves out partitions without an answer.
+fn of_peer<T>(
+    address: &Address,
+    wanted: Places,
+    answer: Result<BTreeMap<TopicPartition, Result<T, Unavailable>>, PeerError>,
+) -> Vec<(usize, Result<T, Unavailable>)> {
+    match answer {
+        Ok(mut found) => wanted
+            .into_iter()
+            .filter_map(|(at, partition)| Some((at, found.remove(&partition)?)))
+            .collect(),
+        Err(error) => {
+            debug!(peer = %address, error = %chain(&error), "the coordinator does not answer");
+            // The coordinator may have done the request.
+            let unknown = |(at, _)| (at, Err(Unavailable::Loading));
+            wanted.into_iter().map(unknown).collect()
+        }
+    }
+}
+
+/// All answers in the original order.
+fn in_order<T: Clone>(
+    total: usize,
+    order: Vec<usize>,
+    here: Vec<Result<T, Unavailable>>,
+    there: Vec<Vec<(usize, Result<T, Unavailable>)>>,
+) -> Vec<Result<T, Unavailable>> {
+    let mut answers: Vec<Result<T, Unavailable>> =
+        std::iter::repeat_n(Err(Unavailable::NoCoordinator), total).collect();
+    let all = order
+        .into_iter()
+        .zip(here)
+        .chain(there.into_iter().flatten());
+    for (at, answer) in all {
+        if let Some(place) = answers.get_mut(at) {
+            *place = answer;
+        }
+    }
+    answers
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+    use crate::coordinator::InMemory;
+    use crate::coordinator::messages::{generation_of, write_result};
+    use crate::domain::state::PartitionState;
+    use crate::metrics::Metrics;
+    use crate::wire::error_code::ErrorCode;
+
+    #[tokio::test]
+    async fn a_write_that_nobody_can_take_is_counted_as_such() {
+        let handle = Handle::of_reader(Vec::new());
+        let metrics = handle.metrics.clone();
+        let mirror: Arc<str> = "m".into();
+        let key = |index| MirrorPartition {
+            mirror: Arc::clone(&mirror),
+            partition: TopicPartition::new("t", index),
+        };
+        let writes = [0, 1].map(|index| (key(index), PartitionWrite::default()));
+        let answers = handle.write(&mirror, writes.to_vec()).await;
+        assert_eq!(answers.len(), 2);
+        assert!(answers.iter().all(Result::is_err), "{answers:?}");
+        let text = metrics.text().unwrap();
+        let counted = "truemirror_state_writes_total{outcome=\"unavailable\"} 2\n";
+        assert!(text.contains(counted), "{text}");
+        assert_eq!(handle.ready_partitions(), 1);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_write_that_arrives_in_a_later_generation_of_the_group_is_refused() {
+        // The writer's generation, whether the group moves on while the write waits, and whether it is written.
+        for (generation, moves_on, is_written) in [
+            (Some(0), false, true),
+            (Some(0), true, false),
+            (Some(1), false, false),
+            (None, true, true),
+        ] {
+            let topic = InMemory::default();
+            let slow = || (Duration::from_secs(2), true, true);
+            let handle = topic.handle(Metrics::new("0").unwrap(), slow);
+            let key = MirrorPartition::new(&"m".into(), &"t".into(), 0);
+            let write = PartitionWrite {
+                state: Some(PartitionState::Failed),
+                ..PartitionWrite::default()
+            };
+            let named = generation_of(&writer(&"0a1b".into(), generation));
+            let written = handle.write_here_as(named, vec![(key.clone(), write)]);
+            let (mut answers, ()) = futures::join!(written, async {
+                tokio::time::sleep(Duration::from_secs(1)).await;
+                if moves_on {
+                    topic.rebalance();
+                }
+            });
+            let wanted = match is_written {
+                true => ErrorCode::NONE,
+                false => ErrorCode::ILLEGAL_GENERATION,
+            };
+            assert_eq!(write_result(0, answers.remove(0)).error_code, wanted);
+            assert_eq!(handle.model().partition(&key).is_some(), is_written);
+        }
+    }
+}
