@@ -34,7 +34,7 @@ use crate::sync::groups::{self, LastRound};
 use crate::sync::jobs::Jobs;
 use crate::sync::read_only::{self, ReadOnly};
 use crate::sync::topics::{self, TopicsOptions};
-use crate::sync::{acls, configs, quotas};
+use crate::sync::{acls, configs, group_configs, quotas};
 use crate::takeover::Takeover;
 
 /// Shared by all mirrors.
@@ -352,10 +352,17 @@ impl Mirrors {
         };
         // The sync jobs.
         let mut around: Vec<BoxFuture<'static, ()>> = Vec::new();
+        let (filter, interval) = (&mirror.groups.filter, mirror.groups.interval);
         if let Some(last_rounds) = last_rounds {
-            let (filter, interval) = (mirror.groups.filter.clone(), mirror.groups.interval);
-            let syncing = groups::run(context.clone(), filter, interval, last_rounds);
+            let syncing = groups::run(context.clone(), filter.clone(), interval, last_rounds);
             around.push(Box::pin(syncing));
+            let copying = group_configs::run(context.clone(), filter.clone(), interval);
+            around.push(Box::pin(copying));
+        } else {
+            around.push(Box::pin(groups::run_without_copying(
+                context.clone(),
+                interval,
+            )));
         }
         let exclude = mirror.topics.config_exclude.clone();
         let equalizing = configs::run(context.clone(), exclude, hold.clone());

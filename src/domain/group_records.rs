@@ -125,6 +125,17 @@ pub(crate) fn all_commits(
     })
 }
 
+/// The keys of the copied configs, by group.
+pub(crate) fn copied_configs(records: &GroupRecords) -> BTreeMap<Arc<str>, BTreeSet<Arc<str>>> {
+    let copied = records.iter().filter_map(|record| match record {
+        (GroupKey::Configs { group }, GroupValue::Configs(keys)) => {
+            Some((Arc::clone(group), keys.clone()))
+        }
+        _ => None,
+    });
+    copied.collect()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

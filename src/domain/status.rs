@@ -147,6 +147,8 @@ pub enum JobName {
     Quotas,
     /// Denies Write to mirrored topics.
     ReadOnly,
+    /// Copies the configs of groups.
+    GroupConfigs,
 }
 
 impl JobName {
@@ -158,6 +160,7 @@ impl JobName {
             Self::Acls => "acls",
             Self::Quotas => "quotas",
             Self::ReadOnly => "read_only",
+            Self::GroupConfigs => "group_configs",
         }
     }
 
@@ -169,6 +172,7 @@ impl JobName {
             Self::Acls => ("ACLs", "copied"),
             Self::Quotas => ("client quotas", "copied"),
             Self::ReadOnly => ("mirrored topics", "denied to other writers"),
+            Self::GroupConfigs => ("configs of groups", "copied"),
         }
     }
 }

@@ -208,7 +208,7 @@ fn default_of(config: &DescribeConfigsResourceResult) -> Option<Arc<str>> {
     Some(ms.to_string().into())
 }
 
-async fn describe(
+pub(super) async fn describe(
     connection: &Connection,
     resource_type: i8,
     names: &[Arc<str>],
@@ -296,16 +296,17 @@ pub async fn alter_topic_configs<'t>(
     topics: impl IntoIterator<Item = (&'t Arc<str>, &'t [Wanted])>,
     timeout: Duration,
 ) -> Result<BTreeMap<Arc<str>, Result<(), Refusal>>, RequestError> {
-    alter(connection, topics, false, timeout).await
+    alter_configs(connection, TOPIC, topics, false, timeout).await
 }
 
-async fn alter<'t>(
+pub(super) async fn alter_configs<'r>(
     connection: &Connection,
-    topics: impl IntoIterator<Item = (&'t Arc<str>, &'t [Wanted])>,
+    resource_type: i8,
+    resources: impl IntoIterator<Item = (&'r Arc<str>, &'r [Wanted])>,
     validate_only: bool,
     timeout: Duration,
 ) -> Result<BTreeMap<Arc<str>, Result<(), Refusal>>, RequestError> {
-    let resources = topics.into_iter().map(|(topic, changes)| {
+    let resources = resources.into_iter().map(|(resource, changes)| {
         let configs = changes.iter().map(|(name, value)| {
             AlterableConfig::default()
                 .with_name(text(name))
@@ -314,8 +315,8 @@ async fn alter<'t>(
                 .with_value(value.as_deref().map(text))
         });
         AlterConfigsResource::default()
-            .with_resource_type(TOPIC)
-            .with_resource_name(text(topic))
+            .with_resource_type(resource_type)
+            .with_resource_name(text(resource))
             .with_configs(configs.collect())
     });
     let request = IncrementalAlterConfigsRequest::default()
@@ -360,7 +361,14 @@ async fn alter_one(
     timeout: Duration,
 ) -> Result<(), AdminError> {
     const API: &str = "IncrementalAlterConfigs";
-    let mut answers = alter(connection, [(topic, changes)], validate_only, timeout).await?;
+    let mut answers = alter_configs(
+        connection,
+        TOPIC,
+        [(topic, changes)],
+        validate_only,
+        timeout,
+    )
+    .await?;
     let answer = answers.remove(topic).ok_or_else(|| left_out(API, topic))?;
     answer.map_err(|refusal| refused(API, topic, refusal))
 }

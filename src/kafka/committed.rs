@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use super::read_error::may_pass;
 use crate::domain::types::TopicPartition;
 use crate::wire::error_code::ErrorCode;
 
@@ -17,3 +18,14 @@ pub struct Committed {
 
 /// The offsets that a group has committed, or the error of the broker that does not give them.
 pub type GroupOffsets = Result<BTreeMap<TopicPartition, Committed>, ErrorCode>;
+
+/// True for an error that passes soon: a coordinator moves, or still loads its state.
+pub(crate) fn passes(code: ErrorCode) -> bool {
+    let of_coordinator = matches!(
+        code,
+        ErrorCode::COORDINATOR_LOAD_IN_PROGRESS
+            | ErrorCode::COORDINATOR_NOT_AVAILABLE
+            | ErrorCode::NOT_COORDINATOR
+    );
+    of_coordinator || may_pass(code)
+}

@@ -205,6 +205,12 @@ impl Connection {
             })
     }
 
+    /// True if the broker supports this version of `R` or a later version, whether truemirror does or not.
+    pub(crate) fn offers<R: Request>(&self, version: i16) -> bool {
+        let broker = self.versions.get(&R::API_KEY);
+        broker.is_some_and(|(_, highest)| *highest >= version)
+    }
+
     /// Queues `request`. The order of the calls is the order on the wire. Never waits: the returned future reports all errors. The
     /// time limit begins now. A request that exceeds it poisons the connection.
     pub fn enqueue<R: Request>(&self, request: &R, timeout: Duration) -> Pending<R> {

@@ -16,11 +16,12 @@ use kafka_protocol::messages::{ListGroupsRequest, OffsetCommitRequest, OffsetFet
 use kafka_protocol::protocol::StrBytes;
 
 use super::cluster::{Cluster, Lane};
+pub(crate) use super::committed::passes;
 pub use super::committed::{Committed, GroupOffsets};
 use super::connect::ConnectError;
 use super::connection::{Connection, RequestError};
 use super::offsets::{OffsetKind, list_offsets};
-use super::share_offsets::{fetch_share_offsets, knows_share_groups};
+use super::share_offsets::{alter_share_offsets, fetch_share_offsets, knows_share_groups};
 use crate::domain::groups::{GroupKind, group_kind};
 use crate::domain::types::{BrokerId, LeaderEpoch, TopicPartition};
 use crate::wire::api::admin::text;
@@ -76,6 +77,22 @@ pub async fn list_groups(
     Ok(answer.groups)
 }
 
+/// True if a listed group has members. Brokers before 2.6 do not say it.
+pub(crate) fn has_members(group: &ListedGroup) -> bool {
+    !matches!(group.group_state.as_str(), "" | "Empty" | "Dead")
+}
+
+/// True if the error of a commit says that the group has members.
+pub(crate) fn refuses_for_members(code: ErrorCode) -> bool {
+    matches!(
+        code,
+        ErrorCode::UNKNOWN_MEMBER_ID
+            | ErrorCode::NON_EMPTY_GROUP
+            | ErrorCode::ILLEGAL_GENERATION
+            | ErrorCode::REBALANCE_IN_PROGRESS
+    )
+}
+
 /// The groups that a broker coordinates.
 #[derive(Debug, Default)]
 pub struct BrokerGroups {
@@ -85,6 +102,8 @@ pub struct BrokerGroups {
     pub shares: Vec<Arc<str>>,
     /// The number of groups of a kind that truemirror does not copy.
     pub others: usize,
+    /// The number of wanted groups with an open transactional commit. Their offsets are those of their finished commits.
+    pub unstable: u64,
 }
 
 /// Asks a broker for its groups, and for the committed offsets of those that are `wanted`.
@@ -108,7 +127,19 @@ pub async fn read_groups(
             GroupKind::Consumer | GroupKind::Share | GroupKind::Other => answer.others += 1,
         }
     }
-    answer.offsets = read_offsets(connection, &consumers, &answer.shares, timeout).await?;
+    // Only a request for stable offsets shows open commits. It hides the finished commits of their partitions.
+    let mut unstable = Vec::new();
+    for names in consumers.chunks(GROUPS_AT_ONCE) {
+        for (group, offsets) in fetch(connection, names, true, timeout).await? {
+            match offsets {
+                Err(ErrorCode::UNSTABLE_OFFSET_COMMIT) => unstable.push(group),
+                offsets => answer.offsets.push((group, offsets)),
+            }
+        }
+    }
+    answer.unstable = u64::try_from(unstable.len()).unwrap_or(u64::MAX);
+    let rest = read_offsets(connection, &unstable, &answer.shares, timeout).await?;
+    answer.offsets.extend(rest);
     Ok(answer)
 }
 
@@ -191,8 +222,8 @@ pub async fn logs(
     (logs, silent)
 }
 
-/// Asks the coordinator of these groups for their committed offsets. If a transactional commit of a group is in flight, the group's
-/// whole result is UNSTABLE_OFFSET_COMMIT, because a part of its offsets would be old.
+/// Asks the coordinator of these groups for their committed offsets. A partition with an open transactional commit has the offset
+/// of its last finished commit.
 ///
 /// # Errors
 /// [`RequestError`] if the broker does not answer.
@@ -201,13 +232,23 @@ pub async fn fetch_offsets(
     groups: &[Arc<str>],
     timeout: Duration,
 ) -> Result<Vec<(Arc<str>, GroupOffsets)>, RequestError> {
+    fetch(connection, groups, false, timeout).await
+}
+
+/// With `require_stable`, the result of a group with an open transactional commit is UNSTABLE_OFFSET_COMMIT.
+async fn fetch(
+    connection: &Connection,
+    groups: &[Arc<str>],
+    require_stable: bool,
+    timeout: Duration,
+) -> Result<Vec<(Arc<str>, GroupOffsets)>, RequestError> {
     let version = connection.version_of::<OffsetFetchRequest>()?;
     if version < MANY_GROUPS {
         let calls = groups.iter().map(async |group| {
             let request = OffsetFetchRequest::default()
                 .with_group_id(text(group))
                 .with_topics(None)
-                .with_require_stable(true);
+                .with_require_stable(require_stable);
             let answer = connection.call(&request, timeout).await?;
             let all = answer.topics.iter().flat_map(|topic| {
                 let partitions = topic.partitions.iter();
@@ -227,7 +268,7 @@ pub async fn fetch_offsets(
     });
     let request = OffsetFetchRequest::default()
         .with_groups(asked.collect())
-        .with_require_stable(true);
+        .with_require_stable(require_stable);
     let answer = connection.call(&request, timeout).await?;
     let groups = answer.groups.iter().map(|group| {
         let all = group.topics.iter().flat_map(|topic| {
@@ -322,6 +363,24 @@ fn found(
     found
         .map(|each| (each.key, one(each.error_code, each.node_id)))
         .collect()
+}
+
+/// Commits offsets of a consumer group, or sets start offsets of a share group, at this coordinator. Sends no request without offsets.
+pub(crate) async fn commit_at(
+    (cluster, coordinator): (&Cluster, BrokerId),
+    group: &Arc<str>,
+    is_share: bool,
+    offsets: &BTreeMap<TopicPartition, Committed>,
+    timeout: Duration,
+) -> Result<Vec<(TopicPartition, ErrorCode)>, GroupCallError> {
+    if offsets.is_empty() {
+        return Ok(Vec::new());
+    }
+    let connection = cluster.broker(coordinator, Lane::Groups).await?;
+    if is_share {
+        return Ok(alter_share_offsets(&connection, group, offsets, timeout).await?);
+    }
+    Ok(commit_offsets(&connection, group, offsets, timeout).await?)
 }
 
 /// Commits offsets for a group without members, at its coordinator. Returns an error code for each partition. A group with members

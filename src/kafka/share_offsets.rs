@@ -11,7 +11,7 @@ use kafka_protocol::messages::describe_share_group_offsets_request::DescribeShar
 use kafka_protocol::messages::describe_share_group_offsets_response::DescribeShareGroupOffsetsResponseTopic;
 use kafka_protocol::messages::{AlterShareGroupOffsetsRequest, DescribeShareGroupOffsetsRequest};
 
-use super::committed::{Committed, GroupOffsets};
+use super::committed::{Committed, GroupOffsets, passes};
 use super::connection::{Connection, RequestError};
 use crate::domain::types::TopicPartition;
 use crate::wire::api::admin::text;
@@ -41,7 +41,7 @@ pub async fn fetch_share_offsets(
     let answer = connection.call(&request, timeout).await?;
     let groups = answer.groups.into_iter().map(|group| {
         let offsets = match ErrorCode(group.error_code) {
-            ErrorCode::NONE => Ok(offsets(group.topics)),
+            ErrorCode::NONE => offsets(group.topics),
             ErrorCode::GROUP_ID_NOT_FOUND => Ok(BTreeMap::new()),
             code => Err(code),
         };
@@ -50,9 +50,15 @@ pub async fn fetch_share_offsets(
     Ok(groups.collect())
 }
 
-fn offsets(
-    topics: Vec<DescribeShareGroupOffsetsResponseTopic>,
-) -> BTreeMap<TopicPartition, Committed> {
+fn offsets(topics: Vec<DescribeShareGroupOffsetsResponseTopic>) -> GroupOffsets {
+    // Each partition has its own share coordinator. An offset that is unknown now must not look like no offset.
+    let partitions = topics.iter().flat_map(|topic| &topic.partitions);
+    let mut codes = partitions.map(|one| ErrorCode(one.error_code));
+    if let Some(code) =
+        codes.find(|code| *code != ErrorCode::UNKNOWN_TOPIC_OR_PARTITION && passes(*code))
+    {
+        return Err(code);
+    }
     let found = topics.into_iter().flat_map(|topic| {
         let name: Arc<str> = topic.topic_name.as_str().into();
         let partitions = topic.partitions.into_iter();
@@ -69,7 +75,7 @@ fn offsets(
             (place, start)
         })
     });
-    found.collect()
+    Ok(found.collect())
 }
 
 /// Sets the start offsets of a share group without members, at its coordinator. Returns an error code for each partition. A group

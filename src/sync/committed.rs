@@ -1,5 +1,5 @@
-//! Compares the offsets that the source's groups have committed at both clusters, and remembers which of them truemirror committed. Says
-//! which offsets to check and which to commit. Must not ask a cluster. Must not decide about one offset: `domain::groups` does.
+//! Compares the offsets that the source's groups have committed at both clusters. Says which offsets to check, which to commit, and
+//! which records must precede the commits. Must not ask a cluster. Must not decide about one offset: `domain::groups` does.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -7,6 +7,9 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
+use super::recorded_groups::Change;
+use crate::domain::group_records::{GroupKey, GroupRecords, GroupValue, commits_key, own_commits};
+use crate::domain::groups::own_commits::{TopicOffsets, Tracker};
 use crate::domain::groups::{OffsetVerdict, offset_verdict};
 use crate::domain::types::{BrokerId, TopicId, TopicPartition};
 use crate::kafka::group_offsets::{Committed, Logs};
@@ -14,6 +17,9 @@ use crate::kafka::group_offsets::{Committed, Logs};
 /// An offset that was committed this long ago is committed again: brokers forget offsets that nobody renews
 /// (`offsets.retention.minutes`).
 const RENEWED_AFTER: Duration = Duration::from_secs(3_600);
+
+/// Commits in flight at the same time. A broker answers a commit only after its replication.
+pub(super) const COMMITS_AT_ONCE: usize = 32;
 
 /// The committed offsets of one group.
 pub(super) type Offsets = BTreeMap<TopicPartition, Committed>;
@@ -29,30 +35,93 @@ pub(super) struct Here {
 /// The partitions that a round syncs, each with the id of its destination topic.
 pub(super) type Copies = BTreeMap<TopicPartition, TopicId>;
 
-/// An offset that truemirror committed.
-#[derive(Clone, Copy, Debug)]
-struct Ours {
-    offset: i64,
-    /// Brokers delete the offsets of a deleted topic. An offset for an earlier topic of the same name does not count.
-    topic_id: TopicId,
-    at: Instant,
+/// The offsets of a group by topic.
+pub(super) fn by_topic(offsets: &Offsets) -> BTreeMap<Arc<str>, TopicOffsets> {
+    let mut topics: BTreeMap<Arc<str>, TopicOffsets> = BTreeMap::new();
+    for (name, committed) in offsets {
+        let topic = topics.entry(Arc::clone(&name.topic)).or_default();
+        topic.insert(name.partition, committed.offset);
+    }
+    topics
 }
 
-impl Ours {
-    /// True if truemirror committed this offset, and need not renew it yet.
-    fn stands_at(&self, offset: i64) -> bool {
-        self.offset == offset && self.at.elapsed() < RENEWED_AFTER
+/// The commits of one group in one topic.
+#[derive(Debug)]
+struct Known {
+    tracker: Tracker,
+    /// When this process last committed all offsets.
+    renewed_at: Option<Instant>,
+}
+
+impl Known {
+    fn is_fresh(&self) -> bool {
+        (self.renewed_at).is_some_and(|at| at.elapsed() < RENEWED_AFTER)
+    }
+
+    /// True if truemirror has committed this offset, and need not renew it yet.
+    fn stands_at(&self, partition: i32, offset: i64) -> bool {
+        self.is_fresh() && self.tracker.has(partition, offset)
     }
 }
 
-/// The offsets that truemirror committed at the destination, by group. Each takes about 100 bytes.
-#[derive(Debug, Default)]
-pub(super) struct OurOffsets(BTreeMap<Arc<str>, BTreeMap<TopicPartition, Ours>>);
+/// The offsets that truemirror has committed at the destination, by group and topic.
+#[derive(Debug)]
+pub(super) struct OurOffsets {
+    known: BTreeMap<Arc<str>, BTreeMap<Arc<str>, Known>>,
+    since: Instant,
+}
 
 impl OurOffsets {
-    fn of(&self, group: &str, name: &TopicPartition, copies: &Copies) -> Option<&Ours> {
-        let ours = self.0.get(group)?.get(name)?;
-        (copies.get(name) == Some(&ours.topic_id)).then_some(ours)
+    pub(super) fn new() -> Self {
+        Self {
+            known: BTreeMap::new(),
+            since: Instant::now(),
+        }
+    }
+
+    fn of(&self, group: &str, name: &TopicPartition) -> Option<&Known> {
+        self.known.get(group)?.get(&name.topic)
+    }
+
+    /// Follows the state topic, for the groups that the round has `found` at the source and `here`. Leaves out a topic of a group
+    /// until its inherited commits are taken over: nothing is committed there.
+    pub(super) fn load(
+        &mut self,
+        records: &GroupRecords,
+        found: &BTreeMap<Arc<str>, Offsets>,
+        here: &BTreeMap<Arc<str>, Here>,
+    ) {
+        self.known.retain(|group, topics| {
+            topics.retain(|topic, known| {
+                let record = own_commits(records, topic, group);
+                record.is_some() && record == known.tracker.record()
+            });
+            !topics.is_empty()
+        });
+        for (group, offsets) in found {
+            let Some(here) = here.get(group) else {
+                continue;
+            };
+            let mut here = by_topic(&here.offsets);
+            for topic in by_topic(offsets).into_keys() {
+                let here = here.remove(&topic).unwrap_or_default();
+                let record = own_commits(records, &topic, group);
+                let inherited = GroupKey::Inherited {
+                    topic: Arc::clone(&topic),
+                };
+                let waits = match record {
+                    Some(record) => !record.limits.is_empty(),
+                    None => !here.is_empty() && records.contains_key(&inherited),
+                };
+                if !waits {
+                    let topics = self.known.entry(Arc::clone(group)).or_default();
+                    topics.entry(topic).or_insert_with(|| Known {
+                        tracker: Tracker::new(record, &here, self.since.elapsed()),
+                        renewed_at: None,
+                    });
+                }
+            }
+        }
     }
 
     /// The source's offsets that differ from the destination's, and those that must be renewed.
@@ -60,15 +129,15 @@ impl OurOffsets {
         &self,
         found: &BTreeMap<Arc<str>, Offsets>,
         here: &BTreeMap<Arc<str>, Here>,
-        copies: &Copies,
     ) -> BTreeMap<Arc<str>, Offsets> {
         let groups = found.iter().filter_map(|(group, offsets)| {
             let here = &here.get(group)?.offsets;
             let mut offsets = offsets.clone();
             offsets.retain(|name, committed| {
-                let ours = self.of(group, name, copies);
-                let stands = ours.is_some_and(|ours| ours.stands_at(committed.offset));
-                !stands || here.get(name) != Some(committed)
+                self.of(group, name).is_some_and(|known| {
+                    !known.stands_at(name.partition, committed.offset)
+                        || here.get(name) != Some(committed)
+                })
             });
             (!offsets.is_empty()).then(|| (Arc::clone(group), offsets))
         });
@@ -83,20 +152,16 @@ impl OurOffsets {
         source: &Offsets,
         here: &Offsets,
         logs: &Logs,
-        copies: &Copies,
     ) -> (Offsets, u64) {
         let (mut wanted, mut ahead) = (Offsets::new(), 0);
         for (name, committed) in source {
-            let Some(log) = logs.get(name) else {
+            let (Some(log), Some(known)) = (logs.get(name), self.of(group, name)) else {
                 continue;
             };
-            let ours = self.of(group, name, copies);
             let found = here.get(name);
-            let (at, ours_at) = (
-                found.map(|found| found.offset),
-                ours.map(|ours| ours.offset),
-            );
-            let offset = match offset_verdict(committed.offset, at, ours_at, log) {
+            let at = found.map(|found| found.offset);
+            let ours = at.filter(|at| known.tracker.has(name.partition, *at));
+            let offset = match offset_verdict(committed.offset, at, ours, log) {
                 OffsetVerdict::Equal => at.unwrap_or(committed.offset),
                 OffsetVerdict::Commit { offset, .. } => offset,
                 OffsetVerdict::Ahead => {
@@ -114,51 +179,39 @@ impl OurOffsets {
             let target = Committed { offset, metadata };
             // An offset is cut if the destination's log is too short for it. Every round checks a cut offset, and commits it only if it
             // changes or must be renewed.
-            let stands = ours.is_some_and(|ours| ours.stands_at(offset));
-            if !stands || found != Some(&target) {
+            if !known.stands_at(name.partition, offset) || found != Some(&target) {
                 wanted.insert(name.clone(), target);
             }
         }
         (wanted, ahead)
     }
 
-    /// Remembers an offset that the destination has accepted, for the topic with this id.
-    pub(super) fn taken(
+    /// Takes a group's offsets at the destination, and the commits that will follow. Returns the records to write first.
+    pub(super) fn intend(
         &mut self,
         group: &Arc<str>,
-        name: TopicPartition,
-        offset: i64,
-        topic_id: TopicId,
-    ) {
-        let ours = Ours {
-            offset,
-            topic_id,
-            at: Instant::now(),
-        };
-        let group = self.0.entry(Arc::clone(group)).or_default();
-        group.insert(name, ours);
-    }
-
-    /// Forgets offsets of partitions that are not mirrored any more. If all groups were answered, also forgets offsets that the source
-    /// does not have any more. After an incomplete answer they stay: their commits are still at the destination.
-    pub(super) fn forget(
-        &mut self,
-        copies: &Copies,
-        found: &BTreeMap<Arc<str>, Offsets>,
-        all_answered: bool,
-    ) {
-        self.0.retain(|group, ours| {
-            let offsets = found.get(group);
-            let is_there =
-                |name: &TopicPartition| offsets.is_some_and(|offsets| offsets.contains_key(name));
-            ours.retain(|name, _| copies.contains_key(name) && (!all_answered || is_there(name)));
-            !ours.is_empty()
+        here: &Offsets,
+        commits: &Offsets,
+    ) -> Vec<Change> {
+        let (mut here, mut commits) = (by_topic(here), by_topic(commits));
+        let now = self.since.elapsed();
+        let topics = self.known.get_mut(group).into_iter().flatten();
+        let changes = topics.filter_map(|(topic, known)| {
+            let here = here.remove(topic).unwrap_or_default();
+            let commits = commits.remove(topic).unwrap_or_default();
+            let record = known.tracker.intend(&here, &commits, now)?;
+            Some((commits_key(topic, group), Some(GroupValue::Commits(record))))
         });
+        changes.collect()
     }
 
-    /// Forgets all offsets. Another process coordinates the mirror and commits now, so this memory gets old.
-    pub(super) fn clear(&mut self) {
-        self.0.clear();
+    /// Takes a commit that the destination has accepted.
+    pub(super) fn taken(&mut self, group: &str, name: &TopicPartition) {
+        let topics = self.known.get_mut(group);
+        let known = topics.and_then(|topics| topics.get_mut(&name.topic));
+        if let Some(known) = known.filter(|known| !known.is_fresh()) {
+            known.renewed_at = Some(Instant::now());
+        }
     }
 }
 
@@ -166,8 +219,7 @@ impl OurOffsets {
 mod tests {
     use super::*;
 
-    const OLD: TopicId = TopicId([1; 16]);
-    const NEW: TopicId = TopicId([2; 16]);
+    use crate::domain::group_records::OwnCommits;
 
     fn partition() -> TopicPartition {
         TopicPartition::new("t", 0)
@@ -182,76 +234,79 @@ mod tests {
         [(partition(), Committed { offset, metadata })].into()
     }
 
-    /// Runs one round for one group, and returns the offset that it commits. `here` keeps the commits of earlier rounds.
-    fn round(
-        ours: &mut OurOffsets,
-        source: i64,
-        here: &mut Offsets,
-        log: (i64, i64),
-        topic_id: TopicId,
-    ) -> Option<i64> {
-        let committed = round_with(ours, &at(source), here, log, topic_id)?;
-        Some(committed.offset)
+    /// One group at the destination, the state topic, and the process that commits.
+    struct Mirror {
+        ours: OurOffsets,
+        records: GroupRecords,
+        here: Offsets,
     }
 
-    fn round_with(
-        ours: &mut OurOffsets,
-        source: &Offsets,
-        here: &mut Offsets,
-        log: (i64, i64),
-        topic_id: TopicId,
-    ) -> Option<Committed> {
-        let group: Arc<str> = "g".into();
-        let copies = Copies::from([(partition(), topic_id)]);
-        let found = [(Arc::clone(&group), source.clone())].into();
-        let offsets = here.clone();
-        let coordinator = BrokerId(1);
-        let there = Here {
-            coordinator,
-            offsets,
-        };
-        let there = [(Arc::clone(&group), there)].into();
-        let differing = ours.differing(&found, &there, &copies);
-        let offsets = differing.get(&group)?;
-        let logs = [(partition(), log.0..=log.1)].into();
-        let (wanted, _) = ours.wanted(&group, offsets, here, &logs, &copies);
-        let committed = wanted.get(&partition())?.clone();
-        ours.taken(&group, partition(), committed.offset, topic_id);
-        here.extend(wanted);
-        Some(committed)
+    impl Mirror {
+        fn new() -> Self {
+            Self {
+                ours: OurOffsets::new(),
+                records: GroupRecords::new(),
+                here: Offsets::new(),
+            }
+        }
+
+        /// Runs one round, and returns the offset that it commits.
+        fn round(&mut self, source: i64, log: (i64, i64)) -> Option<i64> {
+            Some(self.round_with(&at(source), log)?.offset)
+        }
+
+        fn round_with(&mut self, source: &Offsets, log: (i64, i64)) -> Option<Committed> {
+            let group: Arc<str> = "g".into();
+            let found = [(Arc::clone(&group), source.clone())].into();
+            let here = Here {
+                coordinator: BrokerId(1),
+                offsets: self.here.clone(),
+            };
+            let here = [(Arc::clone(&group), here)].into();
+            self.ours.load(&self.records, &found, &here);
+            let differing = self.ours.differing(&found, &here);
+            let logs = [(partition(), log.0..=log.1)].into();
+            let offsets = differing.get(&group)?;
+            let (wanted, _) = self.ours.wanted(&group, offsets, &self.here, &logs);
+            for (key, value) in self.ours.intend(&group, &self.here, &wanted) {
+                self.records.insert(key, value.unwrap());
+            }
+            let committed = wanted.get(&partition())?.clone();
+            self.ours.taken(&group, &partition());
+            self.here.extend(wanted);
+            Some(committed)
+        }
     }
 
     #[test]
     fn what_has_not_changed_is_committed_once_wherever_the_log_begins_and_ends() {
         for (source, log, committed) in [(50, (0, 100), 50), (10, (40, 100), 40), (90, (0, 70), 70)]
         {
-            let (mut ours, mut here) = (OurOffsets::default(), Offsets::new());
-            let mut next = |source, log| round(&mut ours, source, &mut here, log, OLD);
-            assert_eq!(next(source, log), Some(committed));
-            assert_eq!(next(source, log), None, "{source} in {log:?}");
-            assert_eq!(next(source, log), None, "{source} in {log:?}");
-            assert_eq!(next(60, (0, 100)), Some(60));
+            let mut mirror = Mirror::new();
+            assert_eq!(mirror.round(source, log), Some(committed));
+            assert_eq!(mirror.round(source, log), None, "{source} in {log:?}");
+            assert_eq!(mirror.round(source, log), None, "{source} in {log:?}");
+            assert_eq!(mirror.round(60, (0, 100)), Some(60));
         }
     }
 
     #[test]
     fn what_the_destination_forgot_is_committed_again_wherever_its_log_ends() {
         for (log, committed) in [((0, 100), 50), ((0, 30), 30)] {
-            let (mut ours, mut here) = (OurOffsets::default(), Offsets::new());
-            for lost in [Offsets::new(), at(7)] {
-                let mut next = |here: &mut _| round(&mut ours, 50, here, log, OLD);
-                assert_eq!(next(&mut here), Some(committed));
-                assert_eq!(next(&mut here), None);
-                here = lost;
+            let mut mirror = Mirror::new();
+            for lost in [Offsets::new(), at(7), Offsets::new()] {
+                mirror.here = lost;
+                assert_eq!(mirror.round(50, log), Some(committed));
+                assert_eq!(mirror.round(50, log), None);
             }
         }
     }
 
     #[test]
     fn new_metadata_is_copied_beside_the_offset_that_it_was_written_for() {
-        let (mut ours, mut here) = (OurOffsets::default(), Offsets::new());
+        let mut mirror = Mirror::new();
         let mut next = |words, log| {
-            let committed = round_with(&mut ours, &with(42, words), &mut here, log, OLD)?;
+            let committed = mirror.round_with(&with(42, words), log)?;
             Some((committed.offset, committed.metadata.to_string()))
         };
         let copied = |offset, words: &str| Some((offset, words.to_owned()));
@@ -263,34 +318,32 @@ mod tests {
     }
 
     #[test]
-    fn the_offsets_of_a_topic_that_was_created_anew_are_committed_anew() {
-        let (mut ours, mut here) = (OurOffsets::default(), Offsets::new());
-        let log = (0, 100);
-        assert_eq!(round(&mut ours, 50, &mut here, log, OLD), Some(50));
-        // Brokers have deleted the offset with the topic.
-        here.clear();
-        assert_eq!(round(&mut ours, 50, &mut here, log, NEW), Some(50));
-        assert_eq!(round(&mut ours, 50, &mut here, log, NEW), None);
-        // Another client's offset for a new topic is not ours, whatever we committed for the earlier topic.
-        here = at(50);
-        assert_eq!(round(&mut ours, 20, &mut here, log, OLD), None);
+    fn an_inherited_commit_waits_for_its_record_and_then_follows_the_source() {
+        let (topic, log) = (partition().topic, (0, 200));
+        let key = commits_key(&topic, &"g".into());
+        let mut mirror = Mirror::new();
+        mirror.here = at(150);
+        let ends = [(0, 100)].into();
+        let mut own = OwnCommits::inherited([(0, 150)], &ends);
+        let inherited = GroupKey::Inherited { topic };
+        mirror.records = [(inherited, GroupValue::Inherited(ends))].into();
+        assert_eq!(mirror.round(170, log), None);
+        mirror.records = [(key.clone(), GroupValue::Commits(own.clone()))].into();
+        assert_eq!(mirror.round(170, log), None);
+        own.limits.clear();
+        mirror.records = [(key, GroupValue::Commits(own))].into();
+        mirror.here = at(100);
+        assert_eq!(mirror.round(20, log), Some(20));
     }
 
     #[tokio::test(start_paused = true)]
     async fn an_offset_is_renewed_before_brokers_forget_it() {
-        let (mut ours, mut here) = (OurOffsets::default(), Offsets::new());
-        let log = (40, 100);
+        let (mut mirror, log) = (Mirror::new(), (40, 100));
         for (source, committed) in [(50, 50), (10, 40)] {
-            assert_eq!(
-                round(&mut ours, source, &mut here, log, OLD),
-                Some(committed)
-            );
+            assert_eq!(mirror.round(source, log), Some(committed));
             tokio::time::advance(RENEWED_AFTER).await;
-            assert_eq!(
-                round(&mut ours, source, &mut here, log, OLD),
-                Some(committed)
-            );
-            assert_eq!(round(&mut ours, source, &mut here, log, OLD), None);
+            assert_eq!(mirror.round(source, log), Some(committed));
+            assert_eq!(mirror.round(source, log), None);
         }
     }
 }

@@ -4,10 +4,9 @@
 //! One loop for each mirror runs on the mirror's coordinator. A round asks both clusters for the committed offsets of the source's
 //! groups, fifty groups in a request. If they differ, the source's offset is cut to the range of the destination's log and committed from
 //! outside the group. A group with members refuses such a commit. Every round asks the destination again: brokers forget offsets, and
-//! people delete groups.
+//! people delete groups. The state topic says which commits there are truemirror's ([`crate::domain::groups::own_commits`]).
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::error::Error;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -15,31 +14,38 @@ use futures::StreamExt;
 use futures::future::join_all;
 use futures::stream;
 use tokio::sync::{mpsc, oneshot};
-use tokio::time::{Instant, sleep_until, timeout};
-use tracing::{debug, info};
+use tokio::time::{Instant, sleep, sleep_until, timeout};
+use tracing::{debug, info, warn};
 
 use crate::config::NameFilter;
-use crate::domain::error_chain::chain;
+use crate::coordinator::Unavailable;
 use crate::domain::forecast::repeated;
+use crate::domain::group_records::{Ends, GroupKey, all_commits, commits_key};
 use crate::domain::state::{DesiredState, PartitionState};
+use crate::domain::state_log::MirrorPartition;
 use crate::domain::status::JobName;
 use crate::domain::types::{BrokerId, TopicPartition};
 use crate::kafka::cluster::{Lane, Side};
+use crate::kafka::contact::ContactView;
 use crate::kafka::group_offsets::{
-    BrokerGroups, GroupCallError, Logs, commit_offsets, coordinators, logs, read_groups,
-    read_offsets_at,
+    GroupCallError, Logs, commit_at, coordinators, has_members, list_groups, logs, read_groups,
+    read_offsets_at, refuses_for_members,
 };
-use crate::kafka::read_error::may_pass;
-use crate::kafka::share_offsets::alter_share_offsets;
-use crate::sync::committed::{Copies, Here, Offsets, OurOffsets};
+use crate::sync::committed::{COMMITS_AT_ONCE, Copies, Here, Offsets, OurOffsets};
 use crate::sync::context::MirrorContext;
+use crate::sync::inherited;
 use crate::sync::jobs::RoundError;
-use crate::sync::rights::grant;
+use crate::sync::recorded_groups::Recorded;
+use crate::sync::same_logs::{Doubt, SameLogs};
 use crate::sync::source_topics::unchanged;
+use crate::sync::tally::Tally;
 use crate::wire::error_code::ErrorCode;
 
-/// Commits in flight at the same time. A broker answers a commit only after its replication.
-const COMMITS_AT_ONCE: usize = 32;
+/// Time between two searches for records of groups that the destination has forgotten.
+const SWEEP_INTERVAL: Duration = Duration::from_secs(3_600);
+
+/// Pause before a last round is repeated, because a coordinator moves or loads.
+const LAST_ROUND_PAUSE: Duration = Duration::from_millis(200);
 
 /// A topic that is being stopped waits this long for its last round at most.
 const LAST_ROUND: Duration = Duration::from_secs(5);
@@ -67,7 +73,12 @@ impl LastRound {
                 wait.await.ok();
             }
         };
-        timeout(LAST_ROUND, asked).await.ok();
+        if timeout(LAST_ROUND, asked).await.is_err() {
+            warn!(
+                %topic, limit = ?LAST_ROUND,
+                "the last copy of group offsets has not ended in time: groups can continue at the offsets of an earlier round"
+            );
+        }
     }
 }
 
@@ -76,20 +87,37 @@ pub async fn run(
     context: MirrorContext,
     filter: NameFilter,
     interval: Duration,
+    wanted: mpsc::Receiver<Wanted>,
+) {
+    run_with(context, Some(filter), interval, wanted).await;
+}
+
+/// Copies no offsets, and only moves groups back after a truncation, until the mirror stops.
+pub(crate) async fn run_without_copying(context: MirrorContext, interval: Duration) {
+    run_with(context, None, interval, LastRound::channel().1).await;
+}
+
+async fn run_with(
+    context: MirrorContext,
+    filter: Option<NameFilter>,
+    interval: Duration,
     mut wanted: mpsc::Receiver<Wanted>,
 ) {
     let stop = context.stop.clone();
     let mut job = Job {
         context,
         filter,
-        ours: OurOffsets::default(),
+        ours: OurOffsets::new(),
+        same_logs: SameLogs::default(),
+        inherited: BTreeMap::new(),
+        swept_at: Instant::now(),
         shares: BTreeSet::new(),
         said_others: false,
     };
     let mut next = Instant::now();
     loop {
         let round = async {
-            sleep_until(next).await;
+            job.wait(next).await;
             job.round(&Scope::All).await;
         };
         tokio::select! {
@@ -104,9 +132,10 @@ pub async fn run(
                     biased;
                     // Nobody waits any more: other clients may write to the topics now, and may commit their own offsets.
                     _ = join_all(waiting.iter_mut().map(|(_, done)| done.closed())) => {}
-                    () = job.round(&scope) => {}
+                    () = job.last_round(&scope) => {}
                 }
-                for (_, done) in waiting {
+                for (topic, done) in waiting {
+                    job.same_logs.retain(|name| name.topic != topic);
                     // The waiter may be gone.
                     done.send(()).ok();
                 }
@@ -140,120 +169,155 @@ fn repeats(source: &Offsets, here: &Offsets, logs: &Logs) -> i64 {
     counts.fold(0, i64::saturating_add)
 }
 
-/// What one round has found and done.
-#[derive(Debug, Default)]
-struct Tally {
-    groups: usize,
-    others: usize,
-    committed: u64,
-    /// `active` counts groups with members at the destination, `unstable` groups with a transactional commit in progress at the source.
-    active: u64,
-    unstable: u64,
-    /// Offsets that are higher at the destination because another client committed them.
-    ahead: u64,
-    /// Offsets that groups have read since the last round.
-    repeats: i64,
-    failed: u64,
-    /// The first failure as a message, and whether it passes by itself.
-    trouble: Option<(String, bool)>,
-}
-
-impl Tally {
-    /// Counts a broker's error about one group.
-    fn of_group(&mut self, side: Side, group: &str, what: &str, code: ErrorCode) {
-        let operation = match side {
-            Side::Source => "Describe",
-            Side::Destination => "Read",
-        };
-        let remedy = match code {
-            ErrorCode::GROUP_AUTHORIZATION_FAILED => {
-                format!("; {}", grant(side, operation, &format!("--group {group}")))
-            }
-            _ => String::new(),
-        };
-        self.failed(what, code, &remedy);
-    }
-
-    fn failed(&mut self, what: &str, code: ErrorCode, remedy: &str) {
-        self.failed += 1;
-        let (words, passes) = (format!("{what}: {code}{remedy}"), passes(code));
-        // A failure that does not pass by itself is more important.
-        if self
-            .trouble
-            .as_ref()
-            .is_none_or(|(_, known)| *known && !passes)
-        {
-            self.trouble = Some((words, passes));
-        }
-    }
-
-    /// Counts a call without a result. The cluster's contact reports an unreachable broker, once for all jobs.
-    fn unreached(&mut self, what: &str, error: &GroupCallError) {
-        if let GroupCallError::Refused { api, code } = error {
-            return self.failed(&format!("{what}: {api}"), *code, "");
-        }
-        self.unanswered(what, error);
-    }
-
-    fn unanswered(&mut self, what: &str, error: &(dyn Error + 'static)) {
-        self.failed += 1;
-        debug!(what, error = %chain(error), "group offsets wait for the next round");
-    }
-}
-
-/// True for an error that passes soon: a coordinator moves, or still loads its state.
-fn passes(code: ErrorCode) -> bool {
-    let of_coordinator = matches!(
-        code,
-        ErrorCode::COORDINATOR_LOAD_IN_PROGRESS
-            | ErrorCode::COORDINATOR_NOT_AVAILABLE
-            | ErrorCode::NOT_COORDINATOR
-    );
-    of_coordinator || may_pass(code)
-}
-
 struct Job {
     context: MirrorContext,
-    filter: NameFilter,
+    /// `None` if no offsets are copied.
+    filter: Option<NameFilter>,
     ours: OurOffsets,
+    same_logs: SameLogs,
+    /// The topics with inherited commits, as this job saw them last.
+    inherited: BTreeMap<Arc<str>, Ends>,
+    swept_at: Instant,
     /// The source's share groups, as the last round found them.
     shares: BTreeSet<Arc<str>>,
     said_others: bool,
 }
 
 impl Job {
-    async fn round(&mut self, scope: &Scope) {
+    /// Waits until the next round is due, or until a topic has new inherited commits: its groups must go back at once.
+    async fn wait(&mut self, until: Instant) {
+        let MirrorContext { mirror, states, .. } = &self.context;
+        let (mut news, mut loaded) = (states.model().watch(), states.watch_loaded());
+        loop {
+            let fits = |key: &GroupKey| {
+                matches!(key, GroupKey::Inherited { .. }) && states.coordinates(mirror)
+            };
+            let due = inherited::due(&self.context, &states.model().group_records(mirror, fits));
+            let is_new = |(topic, ends)| self.inherited.get(topic) != Some(ends);
+            let has_new = due.iter().any(is_new);
+            self.inherited = due;
+            if has_new {
+                return;
+            }
+            tokio::select! {
+                biased;
+                () = sleep_until(until) => return,
+                Ok(()) = news.changed() => {}
+                Ok(()) = loaded.changed() => {}
+            }
+        }
+    }
+
+    /// No later round repairs the last round of a topic, so it is repeated after an error that passes.
+    async fn last_round(&mut self, scope: &Scope) {
+        // A process that has just started knows nothing of the source yet.
+        while self.context.source_contact.view() == ContactView::default() {
+            sleep(LAST_ROUND_PAUSE).await;
+        }
+        while let Some(Err(RoundError::Passing(_))) = self.round(scope).await {
+            sleep(LAST_ROUND_PAUSE).await;
+        }
+    }
+
+    /// Returns the outcome, or `None` if there was nothing to do.
+    async fn round(&mut self, scope: &Scope) -> Option<Result<(), RoundError>> {
         if !self.context.states.coordinates(&self.context.mirror) {
-            self.ours.clear();
+            self.ours = OurOffsets::new();
+            self.same_logs = SameLogs::default();
             self.context.jobs.rest(JobName::Groups);
             self.context.jobs.show_repeats(None);
-            return;
+            return None;
         }
+        let (begun, mut tally) = (Instant::now(), Tally::default());
+        match self.sync(scope, &mut tally).await {
+            Ok(false) => return None,
+            Ok(true) => {}
+            Err(reason) => tally.unanswered("records of groups in the state topic", &reason),
+        }
+        self.report(&tally, begun);
+        Some(tally.outcome())
+    }
+
+    /// Returns false if there was nothing to do.
+    async fn sync(&mut self, scope: &Scope, tally: &mut Tally) -> Result<bool, Unavailable> {
+        let mut records = Recorded::read(&self.context).await?;
+        let took_over = inherited::take_over(&self.context, &mut records, tally).await?;
         let copies = self.copies(scope);
-        // The source's contact reports an unreachable source.
-        if copies.is_empty() || !self.context.source_contact.view().reachable {
-            return;
-        }
-        let begun = Instant::now();
-        let mut tally = Tally::default();
-        let found = self.read_source(&copies, &mut tally).await;
-        let here = self.read_destination(&found, &mut tally).await;
-        let mut pending = self.ours.differing(&found, &here, &copies);
         if matches!(scope, Scope::All) {
-            let all_answered = tally.failed == 0 && tally.unstable == 0;
-            self.ours.forget(&copies, &found, all_answered);
+            self.same_logs.retain(|name| copies.contains_key(name));
+            self.sweep(&mut records).await?;
         }
+        // The source's contact reports an unreachable source.
+        let is_reachable = self.context.source_contact.view().reachable;
+        if self.filter.is_none() || copies.is_empty() || !is_reachable {
+            return Ok(took_over);
+        }
+        let found = self.read_source(&copies, tally).await;
+        let here = self.read_destination(&found, tally).await;
+        self.ours.load(&records.all, &found, &here);
+        let mut pending = self.ours.differing(&found, &here);
         if !pending.is_empty() {
-            self.retain_mirrored(&mut pending, &mut tally).await;
+            self.retain_mirrored(&mut pending, tally).await;
         }
-        if !pending.is_empty() {
-            self.commit(scope, &copies, pending, &here, &mut tally)
-                .await;
+        let mut commits = self.wanted(scope, pending, &here, tally).await;
+        self.leave_active(&mut commits, &here, tally).await;
+        let none = Offsets::new();
+        let changes = here.iter().flat_map(|(group, here)| {
+            let commits = commits.get(group).unwrap_or(&none);
+            self.ours.intend(group, &here.offsets, commits)
+        });
+        records.write(changes.collect()).await?;
+        // Topics may have been stopped or paused meanwhile: commit nothing for them.
+        let still = self.copies(scope);
+        for offsets in commits.values_mut() {
+            offsets.retain(|name, _| still.get(name) == copies.get(name));
         }
+        self.commit(commits, &here, tally).await;
         if matches!(scope, Scope::All) && tally.failed == 0 {
             self.context.jobs.show_repeats(Some(tally.repeats));
         }
-        self.report(&tally, begun);
+        Ok(true)
+    }
+
+    /// Removes the records of stopped topics, and now and then the records of groups that the destination has forgotten.
+    async fn sweep(&mut self, records: &mut Recorded) -> Result<(), Unavailable> {
+        let mut existing = None;
+        if self.swept_at.elapsed() >= SWEEP_INTERVAL && !records.all.is_empty() {
+            self.swept_at = Instant::now();
+            let brokers = self.context.destination.leaders();
+            let listed = self.list_destination(brokers.brokers.keys().copied()).await;
+            existing = listed.into_iter().collect::<Result<Vec<_>, _>>().ok();
+        }
+        let is_gone = |group: &Arc<str>| {
+            let brokers = existing.as_ref();
+            brokers.is_some_and(|brokers| !brokers.iter().any(|groups| groups.contains_key(group)))
+        };
+        let old = all_commits(&records.all).filter(|(topic, group, own)| {
+            own.limits.is_empty()
+                && (is_gone(group) || inherited::is_given_back(&self.context, topic))
+        });
+        let removals = old.map(|(topic, group, _)| (commits_key(topic, group), None));
+        records.write(removals.collect()).await
+    }
+
+    /// For each of these brokers of the destination: its groups, and whether they have members.
+    async fn list_destination(
+        &self,
+        brokers: impl Iterator<Item = BrokerId>,
+    ) -> Vec<Result<BTreeMap<Arc<str>, bool>, GroupCallError>> {
+        let asked = brokers.map(|broker| async move {
+            let connection = self
+                .context
+                .destination
+                .broker(broker, Lane::Groups)
+                .await?;
+            let listed = list_groups(&connection, self.context.request_timeout).await?;
+            let groups = listed.iter();
+            Ok(groups
+                .map(|group| (group.group_id.as_str().into(), has_members(group)))
+                .collect())
+        });
+        join_all(asked).await
     }
 
     fn copies(&self, scope: &Scope) -> Copies {
@@ -297,7 +361,12 @@ impl Job {
             .keys()
             .copied()
             .collect();
-        let reads = brokers.iter().map(|broker| self.read_broker(*broker));
+        let wanted =
+            |group: &str| (self.filter.as_ref()).is_some_and(|filter| filter.matches(group));
+        let reads = brokers.iter().map(async |broker| {
+            let connection = self.context.source.broker(*broker, Lane::Groups).await?;
+            read_groups(&connection, wanted, self.context.request_timeout).await
+        });
         let answers = join_all(reads).await;
         self.shares.clear();
         let mut found: BTreeMap<Arc<str>, Offsets> = BTreeMap::new();
@@ -310,6 +379,7 @@ impl Job {
                 }
             };
             tally.others += answer.others;
+            tally.unstable += answer.unstable;
             self.shares.extend(answer.shares);
             for (group, offsets) in answer.offsets {
                 match offsets {
@@ -320,7 +390,6 @@ impl Job {
                             found.insert(group, offsets);
                         }
                     }
-                    Err(ErrorCode::UNSTABLE_OFFSET_COMMIT) => tally.unstable += 1,
                     Err(code) => {
                         let what = format!("group {group} at the source");
                         tally.of_group(Side::Source, &group, &what, code);
@@ -330,12 +399,6 @@ impl Job {
         }
         tally.groups = found.len();
         found
-    }
-
-    async fn read_broker(&self, broker: BrokerId) -> Result<BrokerGroups, GroupCallError> {
-        let connection = self.context.source.broker(broker, Lane::Groups).await?;
-        let wanted = |group: &str| self.filter.matches(group);
-        read_groups(&connection, wanted, self.context.request_timeout).await
     }
 
     /// Drops offsets of a topic that was replaced: at either cluster, another topic may have its name by now. Drops all offsets if a
@@ -429,86 +492,128 @@ impl Job {
         here
     }
 
-    async fn commit(
+    /// The offset at which a partition was stopped. Later offsets of the two logs mean different records.
+    fn stopped_at(&self, scope: &Scope, name: &TopicPartition) -> Option<i64> {
+        if matches!(scope, Scope::All) {
+            return None;
+        }
+        let key = MirrorPartition::new(&self.context.mirror, &name.topic, name.partition);
+        let stop = self.context.states.model().last_mirror(&key)?;
+        Some(stop.last_mirror_offset).filter(|offset| *offset >= 0)
+    }
+
+    /// The commits of a round, by group.
+    async fn wanted(
         &mut self,
         scope: &Scope,
-        copies: &Copies,
         pending: BTreeMap<Arc<str>, Offsets>,
         here: &BTreeMap<Arc<str>, Here>,
         tally: &mut Tally,
-    ) {
+    ) -> BTreeMap<Arc<str>, Offsets> {
         let names: BTreeSet<&TopicPartition> = pending.values().flat_map(BTreeMap::keys).collect();
         let limit = self.context.request_timeout;
-        let (logs, silent) =
+        let (mut logs, silent) =
             logs(&self.context.destination, names.into_iter().cloned(), limit).await;
         for (leader, error) in silent {
             let what = format!("ends of logs at destination broker {}", leader.0);
             tally.unreached(&what, &error);
         }
-        let mut commits = Vec::new();
-        for (group, offsets) in pending {
+        // The clients of a stopped topic can have written and read records already.
+        let mut of_clients = Logs::new();
+        for (name, log) in &mut logs {
+            if let Some(end) = self.stopped_at(scope, name).filter(|end| end < log.end()) {
+                of_clients.insert(name.clone(), end.saturating_add(1)..=*log.end());
+                *log = *log.start()..=end.max(*log.start());
+            }
+        }
+        let (mut commits, mut changed) = (BTreeMap::new(), Logs::new());
+        let offset_here =
+            |group: &str, name: &TopicPartition| Some(here.get(group)?.offsets.get(name)?.offset);
+        for (group, mut offsets) in pending {
             let Some(here) = here.get(&group) else {
                 continue;
             };
-            let (wanted, ahead) = self
-                .ours
-                .wanted(&group, &offsets, &here.offsets, &logs, copies);
+            offsets.retain(|name, _| {
+                let found = of_clients.get(name).zip(offset_here(&group, name));
+                found.is_none_or(|(log, offset)| !log.contains(&offset))
+            });
+            let (wanted, ahead) = self.ours.wanted(&group, &offsets, &here.offsets, &logs);
             tally.ahead += ahead;
-            tally.repeats = tally
-                .repeats
-                .saturating_add(repeats(&offsets, &here.offsets, &logs));
-            if !wanted.is_empty() {
-                commits.push((here.coordinator, group, wanted));
+            tally.repeats = (tally.repeats).saturating_add(repeats(&offsets, &here.offsets, &logs));
+            for (name, commit) in &wanted {
+                if offset_here(&group, name) != Some(commit.offset) {
+                    changed.extend(logs.get(name).map(|log| (name.clone(), log.clone())));
+                }
+            }
+            commits.insert(group, wanted);
+        }
+        let doubts = self.same_logs.doubts(&self.context, changed).await;
+        commits.retain(|group, offsets| {
+            offsets.retain(|name, commit| match doubts.get(name) {
+                None => true,
+                Some(Doubt::Differs) => false,
+                Some(Doubt::Unknown) => {
+                    let rises = offset_here(group, name).is_some_and(|at| at < commit.offset);
+                    if rises {
+                        let words = format!(
+                            "{name}: the last record of the copy cannot be read at both clusters"
+                        );
+                        tally.failed(words, true);
+                    }
+                    !rises
+                }
+            });
+            !offsets.is_empty()
+        });
+        commits
+    }
+
+    /// Drops the commits of groups with members at the destination, so that they cause no records. If a broker does not list its groups,
+    /// the commits stay, and the broker refuses them.
+    async fn leave_active(
+        &self,
+        commits: &mut BTreeMap<Arc<str>, Offsets>,
+        here: &BTreeMap<Arc<str>, Here>,
+        tally: &mut Tally,
+    ) {
+        let brokers = commits.keys().filter_map(|group| here.get(group));
+        let brokers: BTreeSet<BrokerId> = brokers.map(|here| here.coordinator).collect();
+        let listed = self.list_destination(brokers.into_iter()).await;
+        for (group, has_members) in listed.into_iter().flatten().flatten() {
+            if has_members && commits.remove(&group).is_some() {
+                tally.active += 1;
             }
         }
-        // Topics may have been stopped or paused meanwhile: commit nothing for them.
-        let still = self.copies(scope);
-        let job = &*self;
-        let outcomes: Vec<_> = stream::iter(commits)
-            .map(|(broker, group, mut wanted)| {
-                wanted.retain(|name, _| still.get(name) == copies.get(name));
-                async move {
-                    let outcome = job.commit_group(broker, &group, &wanted).await;
-                    (group, wanted, outcome)
-                }
-            })
-            .buffer_unordered(COMMITS_AT_ONCE)
-            .collect()
-            .await;
-        for (group, wanted, outcome) in outcomes {
+    }
+
+    async fn commit(
+        &mut self,
+        commits: BTreeMap<Arc<str>, Offsets>,
+        here: &BTreeMap<Arc<str>, Here>,
+        tally: &mut Tally,
+    ) {
+        let (context, shares) = (&self.context, &self.shares);
+        let commits = commits.into_iter();
+        let commits: Vec<_> = commits
+            .filter_map(|(group, offsets)| Some((here.get(&group)?.coordinator, group, offsets)))
+            .collect();
+        let sent = stream::iter(commits).map(|(broker, group, offsets)| async move {
+            let (at, is_share) = ((&context.destination, broker), shares.contains(&group));
+            let answers = commit_at(at, &group, is_share, &offsets, context.request_timeout).await;
+            (group, answers)
+        });
+        let outcomes: Vec<_> = sent.buffer_unordered(COMMITS_AT_ONCE).collect().await;
+        for (group, outcome) in outcomes {
             match outcome {
-                Ok(answers) => self.committed(&group, copies, &wanted, answers, tally),
+                Ok(answers) => self.committed(&group, answers, tally),
                 Err(error) => tally.unreached(&format!("commit for group {group}"), &error),
             }
         }
     }
 
-    async fn commit_group(
-        &self,
-        broker: BrokerId,
-        group: &Arc<str>,
-        wanted: &Offsets,
-    ) -> Result<Vec<(TopicPartition, ErrorCode)>, GroupCallError> {
-        if wanted.is_empty() {
-            return Ok(Vec::new());
-        }
-        let connection = self
-            .context
-            .destination
-            .broker(broker, Lane::Groups)
-            .await?;
-        let limit = self.context.request_timeout;
-        if self.shares.contains(group) {
-            return Ok(alter_share_offsets(&connection, group, wanted, limit).await?);
-        }
-        Ok(commit_offsets(&connection, group, wanted, limit).await?)
-    }
-
     fn committed(
         &mut self,
         group: &Arc<str>,
-        copies: &Copies,
-        wanted: &Offsets,
         answers: Vec<(TopicPartition, ErrorCode)>,
         tally: &mut Tally,
     ) {
@@ -517,15 +622,9 @@ impl Job {
             match code {
                 ErrorCode::NONE => {
                     tally.committed += 1;
-                    if let (Some(to), Some(topic_id)) = (wanted.get(&name), copies.get(&name)) {
-                        self.ours.taken(group, name, to.offset, *topic_id);
-                    }
+                    self.ours.taken(group, &name);
                 }
-                // The group has members, and their own commits count.
-                ErrorCode::UNKNOWN_MEMBER_ID
-                | ErrorCode::NON_EMPTY_GROUP
-                | ErrorCode::ILLEGAL_GENERATION
-                | ErrorCode::REBALANCE_IN_PROGRESS => is_active = true,
+                code if refuses_for_members(code) => is_active = true,
                 code => {
                     let what = format!("commit for group {group}, {name}");
                     tally.of_group(Side::Destination, group, &what, code);
@@ -545,7 +644,7 @@ impl Job {
             self.said_others = true;
             info!(
                 %mirror, groups = tally.others,
-                "truemirror does not copy the offsets of groups that are neither consumer groups nor share groups"
+                "truemirror does not copy the offsets of groups that are not consumer groups, share groups or streams groups"
             );
         }
         let metrics = &self.context.metrics;
@@ -568,13 +667,7 @@ impl Job {
                 .with_label_values(&[mirror, reason])
                 .inc_by(count);
         }
-        let outcome = match &tally.trouble {
-            Some((trouble, true)) => Err(RoundError::Passing(trouble.clone())),
-            Some((trouble, false)) => Err(RoundError::Failed(trouble.clone())),
-            None if tally.failed > 0 => Err(RoundError::Unreached("groups or logs".to_owned())),
-            None => Ok(()),
-        };
-        self.context.jobs.ended(JobName::Groups, begun, outcome);
+        (self.context.jobs).ended(JobName::Groups, begun, tally.outcome());
     }
 }
 

@@ -4,21 +4,30 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use kafka_protocol::messages::OffsetFetchResponse;
+use kafka_protocol::messages::describe_configs_request::DescribeConfigsResource;
+use kafka_protocol::messages::incremental_alter_configs_request::{
+    AlterConfigsResource, AlterableConfig,
+};
+use kafka_protocol::messages::{
+    DescribeConfigsRequest, IncrementalAlterConfigsRequest, OffsetFetchResponse,
+};
+use kafka_protocol::protocol::StrBytes;
 use tokio::time::Instant;
 
-use crate::support::daemon::{Daemon, config};
+use crate::support::daemon::{Daemon, config, state_topic};
 use crate::support::groups::{
     commit, commit_as, committed, coordinator, member, offset, set_share_offset, share_group,
     share_offset, wait_offset,
 };
 use crate::support::kafka::{KafkaCluster, shared_pair, unique};
-use crate::support::operate::done;
+use crate::support::operate::{check, done, planned};
 use crate::support::producer::{Producer, ProducerOptions, records};
 use crate::support::proxy::{Action, Rule};
 use crate::support::raw::on_answer;
 use crate::support::status::{wait_mirrored, wait_rounds};
-use crate::support::steps::{arrives, end_of, produce, reconfigure, restart, wait_in};
+use crate::support::steps::{
+    all_ends, arrives, end_of, produce, reconfigure, restart, stop_and_time, wait_in,
+};
 use crate::support::{HANG, poll_until};
 use crate::{protocol, state_cases};
 
@@ -271,6 +280,165 @@ async fn y10_share_groups_are_synced_by_their_own_calls() {
     assert_eq!(daemon.warnings(), Vec::<String>::new());
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_reset_without_truemirror_arrives_and_a_moved_consumer_keeps_its_offset() {
+    let (source, destination) = shared_pair().await;
+    let topic = unique("down");
+    let groups = ["quiet", "busy", "moved"].map(|name| format!("{topic}-{name}"));
+    let [quiet, busy, moved] = &groups;
+    source.create_topic(&topic, 1, 1, &[]).await;
+    produce(source, &topic, 0, &records(1, 100)).await;
+    let mut daemon = start(source, destination, &[&topic], &topic);
+    let sync = async |group: &str, offset| {
+        commit(source, group, &[(&topic, 0, offset)], "").await;
+        wait_offset(destination, group, &topic, offset).await;
+    };
+    sync(quiet, 90).await;
+    sync(moved, 20).await;
+    for offset in 81..=85 {
+        sync(busy, offset).await;
+    }
+    let state = all_ends(destination, &state_topic(&[&topic])).await;
+    for offset in 86..=90 {
+        sync(busy, offset).await;
+    }
+    let later = all_ends(destination, &state_topic(&[&topic])).await;
+    assert_eq!(later, state, "a busy group causes no records");
+
+    daemon.kill();
+    commit(destination, moved, &[(&topic, 0, 80)], "").await;
+    for group in [quiet, busy] {
+        commit(source, group, &[(&topic, 0, 30)], "").await;
+    }
+    let rows = planned(&std::fs::read_to_string(daemon.config_file()).unwrap()).await;
+    for (group, action) in [(quiet, "commit"), (busy, "commit"), (moved, "leave")] {
+        let row = rows.iter().find(|row| row["name"] == **group);
+        assert_eq!(row.unwrap()["action"], action, "{rows:#?}");
+    }
+    daemon.start_again();
+    for group in [quiet, busy] {
+        wait_offset(destination, group, &topic, 30).await;
+    }
+    wait_rounds(&mut daemon, "groups", 2).await;
+    assert_eq!(offset(destination, moved, &topic, 0).await, Some(80));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn on_the_way_back_the_new_source_replaces_the_old_commits() {
+    let (old, new) = shared_pair().await;
+    let topic = unique("back");
+    let groups = ["reset", "further"].map(|name| format!("{topic}-{name}"));
+    let ([reset, further], beyond) = (&groups, &unique("beyond"));
+    old.create_topic(&topic, 1, 1, &[]).await;
+    produce(old, &topic, 0, &records(1, 100)).await;
+    // A source that has lost the end of its log has such an offset.
+    for (group, offset) in [(reset, 90), (further, 90), (beyond, 150)] {
+        commit(old, group, &[(&topic, 0, offset)], "").await;
+    }
+    let mut daemon = start(old, new, &[&topic], &topic);
+    arrives(old, new, &[&topic]).await;
+    stop_and_time(&mut daemon, &topic, 1).await;
+    (daemon.wait_logged(&["topic has its own configs again", &topic])).await;
+    drop(daemon);
+    produce(new, &topic, 0, &records(2, 100)).await;
+    for (group, offset) in [(reset, 20), (further, 170)] {
+        commit(new, group, &[(&topic, 0, offset)], "").await;
+    }
+    let _daemon = start(new, old, &[&topic], &topic);
+    for (group, wanted) in [(reset, 20), (further, 170), (beyond, 100)] {
+        wait_offset(old, group, &topic, wanted).await;
+    }
+}
+
+/// `ConfigResource.Type.GROUP`.
+const GROUP: i8 = 32;
+
+/// Sets a config of a group, or removes it.
+async fn configure(
+    cluster: &KafkaCluster,
+    group: &str,
+    key: &'static str,
+    value: Option<&'static str>,
+) {
+    let config = AlterableConfig::default()
+        .with_name(key.into())
+        .with_config_operation(value.is_none().into())
+        .with_value(value.map(StrBytes::from));
+    let resource = AlterConfigsResource::default()
+        .with_resource_type(GROUP)
+        .with_resource_name(group.to_owned().into())
+        .with_configs(vec![config]);
+    let request = IncrementalAlterConfigsRequest::default().with_resources(vec![resource]);
+    let response = cluster.admin(1, &request).await;
+    assert_eq!(response.responses[0].error_code, 0, "{response:?}");
+}
+
+/// Waits until exactly these configs are set for a group.
+async fn wait_configs(cluster: &KafkaCluster, group: &str, wanted: &[&str]) {
+    let resource = DescribeConfigsResource::default()
+        .with_resource_type(GROUP)
+        .with_resource_name(group.to_owned().into())
+        .with_configuration_keys(None);
+    let request = DescribeConfigsRequest::default().with_resources(vec![resource]);
+    poll_until("the group has its configs", async || {
+        let response = cluster.admin(4, &request).await;
+        let configs = response.results[0].configs.iter();
+        let own = configs.filter(|config| config.config_source == 8);
+        let own = own.map(|config| format!("{}={}", config.name, config.value.as_ref().unwrap()));
+        let mut own: Vec<String> = own.collect();
+        own.sort();
+        (own == wanted)
+            .then_some(())
+            .ok_or_else(|| format!("{own:?}"))
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn configs_of_groups_follow_the_source_and_only_copies_are_removed() {
+    const RESET: &str = "share.auto.offset.reset";
+    const EARLIEST: &str = "share.auto.offset.reset=earliest";
+    const OWN: &str = "share.isolation.level=read_committed";
+    let (source, destination) = shared_pair().await;
+    let (topic, left_out) = (unique("group-configs"), unique("left-out"));
+    // The group has never had a member.
+    let group = format!("{topic}-g");
+    source.create_topic(&topic, 1, 1, &[]).await;
+    for group in [&left_out, &group] {
+        configure(source, group, RESET, Some("earliest")).await;
+    }
+    configure(
+        destination,
+        &group,
+        "share.isolation.level",
+        Some("read_committed"),
+    )
+    .await;
+    wait_configs(source, &group, &[EARLIEST]).await;
+    let mut daemon = start(source, destination, &[&topic], &topic);
+    wait_configs(destination, &group, &[EARLIEST, OWN]).await;
+    wait_configs(destination, &left_out, &[]).await;
+    let (_, printed) = check(&daemon.config_file(), &["--json"]).await;
+    assert!(printed.contains("AlterConfigs for 1 groups"), "{printed}");
+    assert_eq!(daemon.warnings(), Vec::<String>::new());
+
+    daemon.kill();
+    configure(source, &group, RESET, None).await;
+    wait_configs(source, &group, &[]).await;
+    let rows = planned(&std::fs::read_to_string(daemon.config_file()).unwrap()).await;
+    let rows: Vec<_> = (rows.iter().filter(|row| row["what"] == "group config"))
+        .map(|row| {
+            (
+                row["name"].as_str().unwrap(),
+                row["action"].as_str().unwrap(),
+            )
+        })
+        .collect();
+    assert_eq!(rows, [(&*format!("{group} {RESET}"), "remove")]);
+    daemon.start_again();
+    wait_configs(destination, &group, &[OWN]).await;
+}
+
 /// Api key of OffsetFetch.
 const OFFSET_FETCH: i16 = 9;
 
@@ -289,12 +457,14 @@ async fn y08_offsets_that_are_not_known_now_are_not_taken_for_none() {
     let turn = state_cases::proxied_pair().await;
     let (source, destination) = (turn.source, turn.destination);
     let (topic, group) = (unique("y08"), unique("y08-g"));
-    source.create_topic(&topic, 1, 1, &[]).await;
-    produce(source, &topic, 0, &records(1, 100)).await;
+    source.create_topic(&topic, 2, 1, &[]).await;
+    for partition in 0..2 {
+        produce(source, &topic, partition, &records(1, 100)).await;
+    }
     commit(source, &group, &[(&topic, 0, 10)], "").await;
     let mut daemon = start(source, destination, &[&topic], "y08-g");
     wait_offset(destination, &group, &topic, 10).await;
-    // Two rounds find a commit that is under way.
+    // An open commit in one partition hides no finished commit.
     let id = unique("y08");
     let options = ProducerOptions::default().transactional(&id);
     let direct = source.direct_bootstrap();
@@ -302,7 +472,15 @@ async fn y08_offsets_that_are_not_known_now_are_not_taken_for_none() {
     producer.begin().await;
     producer.produce(&topic, 0, &records(2, 1)).await;
     producer.send_offset(&direct, &group, &topic, 40).await;
-    poll_until("the group is left alone", async || {
+    commit(source, &group, &[(&topic, 1, 90)], "").await;
+    poll_until("the finished commit arrives", async || {
+        let found = offset(destination, &group, &topic, 1).await;
+        (found == Some(90))
+            .then_some(())
+            .ok_or_else(|| format!("{found:?}"))
+    })
+    .await;
+    poll_until("the open commit is counted", async || {
         let name = "truemirror_group_offsets_skipped_total";
         let count = daemon.metric_sum(name, &[("reason", "unstable")]).await;
         (count >= 2.0)
@@ -359,9 +537,101 @@ async fn y12_a_source_that_is_frozen_at_the_start_is_synced_when_it_is_back() {
     wait_offset(destination, &group, &topic, 70).await;
 }
 
-/// For `tests/run full`: a broker restarts.
+/// For `tests/run full`: a broker restarts, and Java applications run.
 mod long {
+    use std::path::Path;
+    use std::process::Stdio;
+
+    use kafka_protocol::messages::ListGroupsRequest;
+    use tokio::process::Command;
+
     use super::*;
+    use crate::support::checker::read_all;
+    use crate::support::kafka::ClusterOptions;
+    use crate::support::producer::TestRecord;
+
+    /// Runs `tests/kafka/streams/Count.java` until its group has committed the end of `in`.
+    async fn count(cluster: &KafkaCluster) {
+        let kafka = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/kafka");
+        let libs = kafka.join("target/streams");
+        let mut maven = Command::new("mvn");
+        maven.args(["-q", "-B", "dependency:copy-dependencies", "-f"]);
+        maven.arg(kafka.join("streams/pom.xml"));
+        maven.arg(format!("-DoutputDirectory={}", libs.display()));
+        static FETCHED: tokio::sync::OnceCell<bool> = tokio::sync::OnceCell::const_new();
+        assert!(
+            *FETCHED
+                .get_or_init(async || maven.status().await.unwrap().success())
+                .await
+        );
+        let state = tempfile::tempdir().unwrap();
+        let mut application = Command::new("java")
+            .args(["-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-cp"])
+            .args([libs.join("*"), kafka.join("streams/Count.java")])
+            .args([&cluster.direct_bootstrap(), "app", "in", "out"])
+            .arg(state.path())
+            .stdin(Stdio::piped())
+            .kill_on_drop(true)
+            .spawn()
+            .unwrap();
+        let end = end_of(cluster, "in").await;
+        poll_until("the application has read its input", async || {
+            assert_eq!(application.try_wait().unwrap(), None);
+            let found = offset(cluster, "app", "in", 0).await;
+            (found == Some(end))
+                .then_some(())
+                .ok_or_else(|| format!("{found:?}"))
+        })
+        .await;
+        assert!(application.wait().await.unwrap().success());
+        let groups = cluster.admin(5, &ListGroupsRequest::default()).await.groups;
+        let group = groups
+            .iter()
+            .find(|group| *group.group_id == *"app")
+            .unwrap();
+        assert_eq!(group.group_type.to_lowercase(), "streams");
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_streams_application_counts_each_record_once_there_and_back() {
+        let options = |name| {
+            ClusterOptions::version(name, "4.4.0")
+                .with("group.streams.initial.rebalance.delay.ms", "0")
+        };
+        let (a, b) = tokio::join!(
+            KafkaCluster::start(options("streams-a")),
+            KafkaCluster::start(options("streams-b"))
+        );
+        let topics = ["in", "out", "app-counts-changelog"];
+        for topic in ["in", "out"] {
+            a.create_topic(topic, 1, 1, &[]).await;
+        }
+        configure(&a, "app", "streams.num.standby.replicas", Some("1")).await;
+        let input = vec![TestRecord::new("key", "value"); 10];
+        for (active, passive) in [(&a, &b), (&b, &a)] {
+            produce(active, "in", 0, &input).await;
+            count(active).await;
+            let mut daemon = start(active, passive, &topics, "app");
+            arrives(active, passive, &topics).await;
+            wait_offset(passive, "app", "in", end_of(active, "in").await).await;
+            wait_configs(passive, "app", &["streams.num.standby.replicas=1"]).await;
+            for topic in topics {
+                stop_and_time(&mut daemon, topic, 1).await;
+                (daemon.wait_logged(&["topic has its own configs again", topic])).await;
+            }
+        }
+        produce(&a, "in", 0, &input).await;
+        count(&a).await;
+        let counts = read_all(&a.direct_bootstrap(), "out", "read_committed").await;
+        assert_eq!(counts.len(), 30, "{counts:#?}");
+        for number in 1..=30 {
+            let words = format!("count {number}.");
+            assert!(
+                counts.iter().any(|record| record.contains(&words)),
+                "{counts:#?}"
+            );
+        }
+    }
 
     #[tokio::test(flavor = "multi_thread")]
     async fn y13_each_group_is_committed_at_its_own_coordinator_which_may_go_and_come_back() {

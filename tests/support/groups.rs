@@ -14,7 +14,7 @@ use kafka_protocol::messages::{
     AlterShareGroupOffsetsRequest, DescribeShareGroupOffsetsRequest, FindCoordinatorRequest,
     GroupId, OffsetCommitRequest, OffsetFetchRequest, ShareGroupHeartbeatRequest, TopicName,
 };
-use kafka_protocol::protocol::StrBytes;
+use kafka_protocol::protocol::{Request, StrBytes};
 use rdkafka::ClientConfig;
 use rdkafka::consumer::{BaseConsumer, CommitMode, Consumer};
 use rdkafka::{Offset, TopicPartitionList};
@@ -70,6 +70,16 @@ pub async fn coordinator(cluster: &KafkaCluster, group: &str) -> i32 {
         }
     })
     .await
+}
+
+async fn at_coordinator<R: Request>(
+    cluster: &KafkaCluster,
+    group: &str,
+    version: i16,
+    request: &R,
+) -> Result<R::Response, String> {
+    let broker = cluster.internal_address(coordinator(cluster, group).await);
+    client::call(broker, version, request, Duration::from_secs(15)).await
 }
 
 /// What a group has committed, by topic and partition: the offset and the words beside it.
@@ -178,7 +188,7 @@ pub async fn share_group(cluster: &KafkaCluster, group: &str, topic: &str) {
     };
     for member_epoch in [0, -1] {
         poll_until("the share group is there", async || {
-            let answer = cluster.admin(1, &beat(member_epoch)).await;
+            let answer = at_coordinator(cluster, group, 1, &beat(member_epoch)).await?;
             (answer.error_code == 0)
                 .then_some(())
                 .ok_or_else(|| format!("{answer:?}"))
@@ -199,7 +209,7 @@ pub async fn set_share_offset(cluster: &KafkaCluster, group: &str, topic: &str, 
         .with_group_id(group_id(group))
         .with_topics(vec![topic]);
     poll_until("the start offset is set", async || {
-        let answer = cluster.admin(0, &request).await;
+        let answer = at_coordinator(cluster, group, 0, &request).await?;
         let mut all = answer.responses.iter().flat_map(|topic| &topic.partitions);
         (answer.error_code == 0 && all.all(|partition| partition.error_code == 0))
             .then_some(())
@@ -214,7 +224,7 @@ pub async fn share_offset(cluster: &KafkaCluster, group: &str, topic: &str) -> R
         .with_group_id(group_id(group))
         .with_topics(None);
     let request = DescribeShareGroupOffsetsRequest::default().with_groups(vec![asked]);
-    let answer = cluster.admin(0, &request).await;
+    let answer = at_coordinator(cluster, group, 0, &request).await?;
     let mut topics = answer.groups.iter().flat_map(|group| &group.topics);
     let found = topics.find(|found| *found.topic_name == *topic);
     let partition = found.and_then(|topic| topic.partitions.first());

@@ -1,4 +1,4 @@
-//! Checks that truemirror can sync the offsets of consumer groups: it sees them at the source and may commit at the destination.
+//! Checks that truemirror can sync the offsets and configs of groups: it sees them at the source and may change them at the destination.
 //! Must not commit, nor send FindCoordinator, which makes brokers create `__consumer_offsets`.
 
 use std::collections::BTreeSet;
@@ -10,13 +10,18 @@ use super::permissions::{DESCRIBE, READ, lacks, missing};
 use super::report::{CheckReport, some};
 use crate::cli::survey::Reached;
 use crate::config::Mirror;
+use crate::domain::desired::Values;
 use crate::domain::error_chain::chain;
 use crate::domain::groups::{GroupKind, group_kind};
-use crate::kafka::admin::describe_groups;
-use crate::kafka::group_offsets::list_groups;
+use crate::kafka::admin::{Refusal, describe_groups};
+use crate::kafka::group_configs::{
+    GroupConfigs, denied_to_alter, find_group_configs, read_group_configs,
+};
+use crate::kafka::group_offsets::{GroupCallError, list_groups};
 use crate::wire::error_code::ErrorCode;
 
 const CHECK: &str = "groups";
+const CONFIGS: &str = "group configs";
 
 /// Checks the rights of this many groups: the other groups usually have the same rights.
 const ASKED: usize = 50;
@@ -64,6 +69,82 @@ pub(super) async fn check(
     if !groups.is_empty() {
         committing(label, &groups, destination, report).await;
     }
+    if let Err(error) = configs(mirror, source, destination, report).await {
+        let (found, remedy) = (
+            chain(&error).to_string(),
+            "check again; if the error remains, look at the broker's log",
+        );
+        report.warn(CONFIGS, label, found, remedy);
+    }
+}
+
+/// Checks the rights for the configs of groups. They are optional: records and offsets are copied without them.
+async fn configs(
+    mirror: &Mirror,
+    source: &Reached,
+    destination: &Reached,
+    report: &mut CheckReport,
+) -> Result<(), GroupCallError> {
+    let label = mirror.name.as_str();
+    let wanted = |group: &str| mirror.groups.filter.matches(group);
+    let found = find_group_configs(&source.cluster, wanted, std::iter::empty(), source.timeout);
+    let found = found.await?.unwrap_or_default();
+    let mut warn = |reached: &Reached, operations: &[&str], groups: &[Arc<str>]| {
+        let resources: Vec<&str> = groups.iter().flat_map(|group| ["--group", group]).collect();
+        let found = format!(
+            "{} is missing at the {} for {}: truemirror does not copy their configs",
+            operations.join(" or "),
+            reached.cluster.side(),
+            some(groups)
+        );
+        report.warn(
+            CONFIGS,
+            label,
+            found,
+            reached.tools.grant(operations, &resources),
+        );
+    };
+    let is_denied = |refusal: &Refusal| refusal.code == ErrorCode::GROUP_AUTHORIZATION_FAILED;
+    let named = |configs: &GroupConfigs, fits: &dyn Fn(&Result<Values, Refusal>) -> bool| {
+        let fitting = configs.iter().filter(|(_, values)| fits(values));
+        fitting
+            .map(|(group, _)| Arc::clone(group))
+            .take(ASKED)
+            .collect::<Vec<_>>()
+    };
+    let hidden = named(&found, &|values| values.as_ref().is_err_and(is_denied));
+    if !hidden.is_empty() {
+        warn(source, &["DescribeConfigs"], &hidden);
+    }
+    let groups = named(&found, &|values| {
+        values.as_ref().is_ok_and(|values| !values.is_empty())
+    });
+    if groups.is_empty() {
+        return Ok(());
+    }
+    let (cluster, timeout) = (&destination.cluster, destination.timeout);
+    let Some(here) = read_group_configs(cluster, &groups, timeout).await? else {
+        let found = format!(
+            "the destination is older than Kafka 4.0: {} lose their configs",
+            some(&groups)
+        );
+        report.warn(CONFIGS, label, found, "upgrade the destination");
+        return Ok(());
+    };
+    let mut lacking = named(&here, &|values| values.as_ref().is_err_and(is_denied));
+    lacking.extend(denied_to_alter(cluster, &groups, timeout).await?);
+    lacking.sort_unstable();
+    lacking.dedup();
+    if lacking.is_empty() {
+        report.ok(
+            CONFIGS,
+            label,
+            format!("AlterConfigs for {} groups", groups.len()),
+        );
+    } else {
+        warn(destination, &["DescribeConfigs", "AlterConfigs"], &lacking);
+    }
+    Ok(())
 }
 
 /// Brokers silently leave out groups without Describe.

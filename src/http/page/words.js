@@ -191,6 +191,7 @@ const transactionInWords = (open, now) =>
 const JOBS = {
   configs: ["topic configs", "kept equal"],
   groups: ["offsets of groups", "synced"],
+  group_configs: ["configs of groups", "copied"],
   acls: ["ACLs", "copied"],
   quotas: ["client quotas", "copied"],
   read_only: ["mirrored topics", "denied to other writers"],

@@ -252,6 +252,11 @@ impl Stage {
             }
             let topic_id = differing.destination_topic_id;
             self.may_cut(topic, topic_id).await?;
+            // Before the cut, so that its groups go back after a crash, too.
+            let ends = cuts.iter().map(|cut| (cut.partition.partition, cut.from));
+            let inherited =
+                (self.states).inherit_commits(&self.mirror, Arc::clone(topic), ends.collect());
+            inherited.await.map_err(unavailable)?;
             for (tp, surplus) in &found {
                 warn!(
                     mirror = %self.mirror, %topic, partition = tp.partition, from_offset = surplus.from, end_offset = surplus.end,

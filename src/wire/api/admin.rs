@@ -71,6 +71,9 @@ calls! {
     DescribeConfigsRequest => DescribeConfigsResponse;
     "IncrementalAlterConfigs" key 44, versions 1..=1, flexible from 1:
     IncrementalAlterConfigsRequest => IncrementalAlterConfigsResponse;
+    // From the first version that lists groups.
+    "ListConfigResources" key 74, versions 1..=1, flexible from 0:
+    ListConfigResourcesRequest => ListConfigResourcesResponse;
     "DescribeCluster" key 60, versions 0..=1, flexible from 0:
     DescribeClusterRequest => DescribeClusterResponse;
     // From the first version with permissions. Later versions have an error for a group that was never used.

@@ -1,5 +1,6 @@
 //! truemirror as a broker for a moment: real brokers remove the end of their logs, on all replicas alike, and go on.
 
+mod groups;
 mod long;
 
 use std::time::Duration;

@@ -6,15 +6,18 @@ use std::sync::Arc;
 
 use futures::future::join_all;
 
-use super::rows::{Action, Row};
+use crate::cli::plan::rows::{Action, Row};
 use crate::cli::survey::topics::MirrorTopics;
 use crate::cli::survey::{Pair, Reached};
 use crate::domain::error_chain::chain;
+use crate::domain::group_records::{
+    Ends, GroupRecords, all_commits, inherited_topics, keep_lower, own_commits,
+};
 use crate::domain::groups::{OffsetVerdict, offset_verdict};
 use crate::domain::types::{BrokerId, TopicPartition};
 use crate::kafka::cluster::Lane;
 use crate::kafka::group_offsets::{
-    Committed, GroupCallError, GroupOffsets, Logs, list_groups, logs, read_groups, read_offsets,
+    Committed, GroupCallError, GroupOffsets, Logs, has_members, list_groups, logs, read_groups,
 };
 use crate::kafka::share_offsets::knows_share_groups;
 use crate::wire::error_code::ErrorCode;
@@ -35,22 +38,66 @@ struct AtSource {
 
 /// A group at the destination.
 struct Here {
-    /// The state of ListGroups; old brokers leave it empty.
-    state: Arc<str>,
+    has_members: bool,
     offsets: GroupOffsets,
 }
 
-/// One row for each group of the source whose offsets differ.
-pub(super) async fn rows(pair: &Pair<'_>, topics: &MirrorTopics) -> Vec<Row> {
+/// The existing topics whose copy `run` would begin again.
+#[derive(Debug, Default)]
+pub(super) struct Restarts {
+    /// Topics whose commits `run` inherits, each with the offsets at which it cuts partitions.
+    pub(super) inherited: BTreeMap<Arc<str>, Ends>,
+    /// Topics that `run` deletes, with their offsets.
+    pub(super) deleted: BTreeSet<Arc<str>>,
+}
+
+/// The known facts about the commits at the destination.
+struct Commits {
+    records: GroupRecords,
+    inherited: BTreeMap<Arc<str>, Ends>,
+    logs: Logs,
+}
+
+impl Commits {
+    /// True if `run` may lower this commit.
+    fn is_ours(&self, group: &Arc<str>, name: &TopicPartition, offset: i64) -> bool {
+        let own = own_commits(&self.records, &name.topic, group);
+        self.inherited.contains_key(&name.topic)
+            || own.is_some_and(|own| own.has(name.partition, offset))
+    }
+
+    /// True if `run` moves the group back from this offset, because the records in front of it are gone.
+    fn goes_back(&self, group: &Arc<str>, name: &TopicPartition, offset: i64) -> bool {
+        let own = own_commits(&self.records, &name.topic, group);
+        let cuts = self.inherited.get(&name.topic);
+        let ends = [
+            own.and_then(|own| own.limits.get(&name.partition)),
+            cuts.and_then(|cuts| cuts.get(&name.partition)),
+            cuts.and(self.logs.get(name)).map(|log| log.end()),
+        ];
+        ends.into_iter().flatten().any(|end| offset > *end)
+    }
+}
+
+/// One row for each group whose offsets differ from the source's, or that must go back.
+pub(super) async fn rows(pair: &Pair<'_>, topics: &MirrorTopics, restarts: Restarts) -> Vec<Row> {
     let AtSource {
         offsets: mut groups,
         shares,
         mut rows,
     } = at_source(pair, topics).await;
-    if groups.is_empty() {
+    let records = (pair.states).group_records(&pair.mirror.name.as_str().into(), |_| true);
+    let mut inherited = restarts.inherited;
+    for (topic, ends) in inherited_topics(&records) {
+        keep_lower(inherited.entry(topic).or_default(), &ends);
+    }
+    let any_goes_back =
+        !inherited.is_empty() || all_commits(&records).any(|(.., own)| !own.limits.is_empty());
+    if groups.is_empty() && !any_goes_back {
         return rows;
     }
-    let here = match at_destination(pair.destination, &groups, &shares).await {
+    let wanted = |group: &str| any_goes_back || groups.contains_key(group);
+    let here = match at_destination(pair.destination, wanted).await {
         Ok(here) => here,
         Err(words) => {
             rows.push(pair.row(WHAT, "", Action::Unknown).remark(words));
@@ -65,15 +112,22 @@ pub(super) async fn rows(pair: &Pair<'_>, topics: &MirrorTopics) -> Vec<Row> {
             }
         }
     }
-    let here = here.groups;
+    let mut here = here.groups;
+    for offsets in here.values_mut().flat_map(|here| &mut here.offsets) {
+        offsets.retain(|name, _| !restarts.deleted.contains(&name.topic));
+    }
     let there = |name: &&TopicPartition| {
         let topic = pair.destination.metadata.topics.get(&name.topic);
-        topic.is_some_and(|topic| topic.partitions.contains_key(&name.partition))
+        !restarts.deleted.contains(&name.topic)
+            && topic.is_some_and(|topic| topic.partitions.contains_key(&name.partition))
     };
-    let mut copies: Vec<TopicPartition> = groups
+    let old = here
         .values()
-        .flat_map(|offsets| offsets.keys().filter(there).cloned())
-        .collect();
+        .flat_map(|here| &here.offsets)
+        .flat_map(BTreeMap::keys);
+    let old = old.filter(|name| inherited.contains_key(&name.topic));
+    let names = groups.values().flat_map(BTreeMap::keys).chain(old);
+    let mut copies: Vec<TopicPartition> = names.filter(there).cloned().collect();
     copies.sort_unstable();
     copies.dedup();
     let (logs, silent) = logs(
@@ -93,16 +147,27 @@ pub(super) async fn rows(pair: &Pair<'_>, topics: &MirrorTopics) -> Vec<Row> {
     for offsets in groups.values_mut() {
         offsets.retain(|name, _| logs.contains_key(name) || copies.binary_search(name).is_err());
     }
-    let mirror = pair.mirror.name.as_str();
-    rows.extend(
-        groups.iter().filter_map(|(group, offsets)| {
-            group_row(mirror, group, offsets, here.get(group), &logs)
-        }),
+    for (group, _) in here.iter().filter(|(_, here)| here.offsets.is_ok()) {
+        groups.entry(Arc::clone(group)).or_default();
+    }
+    let (mirror, commits) = (
+        pair.mirror.name.as_str(),
+        Commits {
+            records,
+            inherited,
+            logs,
+        },
     );
+    rows.extend(groups.iter().filter_map(|(group, offsets)| {
+        group_row(mirror, group, offsets, here.get(group), &commits)
+    }));
     rows
 }
 
 async fn at_source(pair: &Pair<'_>, topics: &MirrorTopics) -> AtSource {
+    if !pair.mirror.groups.sync {
+        return AtSource::default();
+    }
     let reached = pair.source;
     let asked = reached.metadata.brokers.keys().map(async |broker| {
         let connection = reached.cluster.broker(*broker, Lane::Groups).await?;
@@ -136,10 +201,6 @@ async fn at_source(pair: &Pair<'_>, topics: &MirrorTopics) -> AtSource {
                         found.offsets.insert(group, offsets);
                     }
                 }
-                Err(ErrorCode::UNSTABLE_OFFSET_COMMIT) => {
-                    let words = "the group has an open transactional commit at the source";
-                    found.rows.push(row(Action::Leave, words.to_owned()));
-                }
                 Err(code @ ErrorCode::GROUP_AUTHORIZATION_FAILED) => {
                     let command = reached.tools.grant(&["Describe"], &["--group", &group]);
                     let words = format!("at the source: {code}; {command}");
@@ -155,7 +216,7 @@ async fn at_source(pair: &Pair<'_>, topics: &MirrorTopics) -> AtSource {
     found
 }
 
-/// Groups of the source at the destination.
+/// Groups at the destination.
 struct AtDestination {
     /// The groups that exist there.
     groups: BTreeMap<Arc<str>, Here>,
@@ -165,11 +226,10 @@ struct AtDestination {
 
 async fn at_destination(
     reached: &Reached,
-    groups: &BTreeMap<Arc<str>, Offsets>,
-    shares: &BTreeSet<Arc<str>>,
+    wanted: impl Fn(&str) -> bool + Sync,
 ) -> Result<AtDestination, String> {
     let asked = reached.metadata.brokers.keys().map(async |broker| {
-        let told = of_broker(reached, *broker, groups, shares).await;
+        let told = of_broker(reached, *broker, &wanted).await;
         told.map_err(|error| format!("groups of destination broker {broker}: {}", chain(&error)))
     });
     let mut found = AtDestination {
@@ -187,46 +247,38 @@ async fn at_destination(
 async fn of_broker(
     reached: &Reached,
     broker: BrokerId,
-    groups: &BTreeMap<Arc<str>, Offsets>,
-    shares: &BTreeSet<Arc<str>>,
+    wanted: impl Fn(&str) -> bool + Send,
 ) -> Result<AtDestination, GroupCallError> {
     let connection = reached.cluster.broker(broker, Lane::Groups).await?;
-    let knows_shares = knows_share_groups(&connection);
-    let listed = list_groups(&connection, reached.timeout).await?.into_iter();
-    let states: BTreeMap<Arc<str>, Arc<str>> = listed
-        .filter(|listed| groups.contains_key(listed.group_id.as_str()))
-        .map(|listed| {
-            (
-                listed.group_id.as_str().into(),
-                listed.group_state.as_str().into(),
-            )
-        })
-        .collect();
-    let names = states.keys().cloned();
-    let (mut shares, consumers): (Vec<_>, Vec<_>) = names.partition(|name| shares.contains(name));
-    if !knows_shares {
-        shares.clear();
-    }
-    let offsets = read_offsets(&connection, &consumers, &shares, reached.timeout).await?;
-    let here = offsets.into_iter().map(|(group, offsets)| {
-        let state = states.get(&group).cloned().unwrap_or_default();
-        (group, Here { state, offsets })
+    let listed = list_groups(&connection, reached.timeout).await?;
+    let active = listed.iter().filter(|group| has_members(group));
+    let active: BTreeSet<&str> = active.map(|group| group.group_id.as_str()).collect();
+    let found = read_groups(&connection, wanted, reached.timeout).await?;
+    let here = found.offsets.into_iter().map(|(group, offsets)| {
+        let has_members = active.contains(&*group);
+        (
+            group,
+            Here {
+                has_members,
+                offsets,
+            },
+        )
     });
     Ok(AtDestination {
         groups: here.collect(),
-        knows_shares,
+        knows_shares: knows_share_groups(&connection),
     })
 }
 
 /// The row of one group; `None` if the destination has all its offsets. A missing copy counts as complete.
 fn group_row(
     mirror: &str,
-    group: &str,
+    group: &Arc<str>,
     source: &Offsets,
     here: Option<&Here>,
-    logs: &Logs,
+    commits: &Commits,
 ) -> Option<Row> {
-    let row = |action| Row::new(mirror, WHAT, group, action);
+    let row = |action| Row::new(mirror, WHAT, &**group, action);
     let none = Offsets::new();
     let offsets = match here.map(|here| &here.offsets) {
         Some(Ok(offsets)) => offsets,
@@ -235,12 +287,18 @@ fn group_row(
         }
         None => &none,
     };
-    let (mut committed, mut cut, mut ahead) = (0_usize, 0_usize, 0_usize);
-    for (name, wanted) in source {
-        let copy = logs.get(name).cloned();
+    let back = offsets
+        .iter()
+        .filter(|(name, found)| commits.goes_back(group, name, found.offset));
+    let back: BTreeSet<&TopicPartition> = back.map(|(name, _)| name).collect();
+    let (mut committed, mut cut, mut ahead) = (back.len(), 0_usize, 0_usize);
+    for (name, wanted) in source.iter().filter(|(name, _)| !back.contains(name)) {
+        let copy = commits.logs.get(name).cloned();
         let log = copy.unwrap_or(wanted.offset..=wanted.offset);
         let found = offsets.get(name);
-        match offset_verdict(wanted.offset, found.map(|found| found.offset), None, &log) {
+        let at = found.map(|found| found.offset);
+        let ours = at.filter(|at| commits.is_ours(group, name, *at));
+        match offset_verdict(wanted.offset, at, ours, &log) {
             OffsetVerdict::Commit { exact, .. } => {
                 committed += 1;
                 cut += usize::from(!exact);
@@ -254,6 +312,12 @@ fn group_row(
         }
     }
     let mut remarks = Vec::new();
+    if !back.is_empty() {
+        remarks.push(format!(
+            "{} of them go back to the end of the records that both clusters have",
+            back.len()
+        ));
+    }
     if cut > 0 {
         remarks.push(format!(
             "{cut} of them limited to the current end of the copies; they follow as the copies grow"
@@ -264,7 +328,7 @@ fn group_row(
             "{ahead} offsets stay: they are higher at the destination"
         ));
     }
-    let is_active = here.is_some_and(|here| !matches!(&*here.state, "" | "Empty" | "Dead"));
+    let is_active = here.is_some_and(|here| here.has_members);
     match (committed, ahead) {
         (0, 0) => None,
         (0, _) => Some(row(Action::Leave).remark(remarks.join("; "))),
@@ -304,6 +368,11 @@ mod tests {
         let logs: Logs = (0..2)
             .map(|partition| (TopicPartition::new("t", partition), 0..=100))
             .collect();
+        let commits = Commits {
+            records: GroupRecords::new(),
+            inherited: BTreeMap::new(),
+            logs,
+        };
         let cases: [Case<'_>; 8] = [
             ("new", &[40, 50], None, "commit 2 offsets "),
             ("no copy yet", &[40, 50, 7000], None, "commit 3 offsets "),
@@ -336,10 +405,10 @@ mod tests {
         ];
         for (what, source, here, wanted) in cases {
             let here = here.map(|(state, here)| Here {
-                state: state.into(),
+                has_members: state == "Stable",
                 offsets: Ok(offsets(here)),
             });
-            let row = group_row("m", "g", &offsets(source), here.as_ref(), &logs);
+            let row = group_row("m", &"g".into(), &offsets(source), here.as_ref(), &commits);
             let shown = row.map_or_else(String::new, |row| {
                 let to = row.to.unwrap_or_default();
                 format!("{} {to} {}", row.action, row.remark)

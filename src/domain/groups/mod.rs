@@ -1,15 +1,21 @@
-//! Decides which committed offsets of source groups to commit at the destination. Must not read or commit offsets.
+//! Decides which committed offsets and configs of source groups to copy to the destination. Must not read or change them.
 
+pub(crate) mod own_commits;
+
+use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
+use std::sync::Arc;
+
+use super::desired::{Values, Wanted};
 
 /// The kind of a group, for the sync.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum GroupKind {
-    /// Consumers of both protocols, and groups without members: syncs committed offsets.
+    /// Consumers of both protocols, streams groups (KIP-1071), and groups without members: syncs committed offsets.
     Consumer,
     /// Share groups (KIP-932): syncs start offsets.
     Share,
-    /// Streams groups (KIP-1071), Connect workers and truemirror itself: never synced.
+    /// Connect workers and other protocols: never synced.
     Other,
 }
 
@@ -18,7 +24,7 @@ pub fn group_kind(protocol_type: &str, group_type: &str) -> GroupKind {
     let is = |name: &str| group_type.eq_ignore_ascii_case(name);
     // A group without members, only with committed offsets, has no protocol.
     let consumes = matches!(protocol_type, "consumer" | "");
-    if is("consumer") || ((group_type.is_empty() || is("classic")) && consumes) {
+    if is("consumer") || is("streams") || ((group_type.is_empty() || is("classic")) && consumes) {
         GroupKind::Consumer
     } else if is("share") {
         GroupKind::Share
@@ -43,8 +49,8 @@ pub enum OffsetVerdict {
     Ahead,
 }
 
-/// Decides about an offset that a group committed at the source. `here` is the group's offset at the destination, and `ours` is our last
-/// commit there, if known. `log` is the destination log from its start to its high watermark. An offset within it, or at its end, causes
+/// Decides about an offset that a group committed at the source. `here` is the group's offset at the destination, and `ours` is an offset
+/// there that truemirror may lower. `log` is the destination log from its start to its high watermark. An offset within it, or at its end, causes
 /// neither a reset nor a negative lag.
 pub fn offset_verdict(
     source: i64,
@@ -55,13 +61,31 @@ pub fn offset_verdict(
     let offset = source.min(*log.end()).max(*log.start());
     match here {
         Some(here) if here == offset => OffsetVerdict::Equal,
-        // Lower our own commit if an operator has reset the group at the source.
-        Some(here) if here > offset && ours != Some(here) => OffsetVerdict::Ahead,
+        // Our own commit follows a reset at the source. No client has read up to an offset behind the end of the log.
+        Some(here) if here > offset && here <= *log.end() && ours != Some(here) => {
+            OffsetVerdict::Ahead
+        }
         _ => OffsetVerdict::Commit {
             offset,
             exact: offset == source,
         },
     }
+}
+
+/// The changes of a group's configs `here`, at the destination. Of the keys that the source does not have, only `copied` keys are removed.
+pub(crate) fn config_changes(
+    source: &Values,
+    here: &Values,
+    copied: &BTreeSet<Arc<str>>,
+) -> Vec<Wanted> {
+    let set = source
+        .iter()
+        .filter(|(key, value)| here.get(*key) != Some(value));
+    let set = set.map(|(key, value)| (Arc::clone(key), Some(Arc::clone(value))));
+    let removed =
+        (copied.iter()).filter(|key| here.contains_key(*key) && !source.contains_key(*key));
+    set.chain(removed.map(|key| (Arc::clone(key), None)))
+        .collect()
 }
 
 #[cfg(test)]
@@ -79,7 +103,7 @@ mod tests {
             ("", "Classic", GroupKind::Consumer),
             ("consumer", "Consumer", GroupKind::Consumer),
             ("share", "Share", GroupKind::Share),
-            ("streams", "Streams", GroupKind::Other),
+            ("streams", "Streams", GroupKind::Consumer),
             ("connect", "", GroupKind::Other),
             ("connect", "Classic", GroupKind::Other),
             ("truemirror", "Classic", GroupKind::Other),
@@ -177,6 +201,14 @@ mod tests {
                 OffsetVerdict::Ahead,
             ),
             (
+                "another client is behind the end of the log",
+                20,
+                Some(150),
+                None,
+                0..=100,
+                commit(20, true),
+            ),
+            (
                 "the copy lost its tail",
                 90,
                 Some(90),
@@ -190,6 +222,30 @@ mod tests {
         }
     }
 
+    #[test]
+    fn configs_follow_the_source_and_only_copies_are_removed() {
+        let values = |all: &[(&str, &str)]| -> Values {
+            all.iter()
+                .map(|&(key, value)| (key.into(), value.into()))
+                .collect()
+        };
+        let source = values(&[("changed", "1"), ("equal", "1"), ("new", "1")]);
+        let here = values(&[
+            ("changed", "2"),
+            ("equal", "1"),
+            ("own", "2"),
+            ("removed", "2"),
+        ]);
+        let copied = ["equal", "removed", "gone"].map(Arc::from).into();
+        let changes = [
+            ("changed", Some("1")),
+            ("new", Some("1")),
+            ("removed", None),
+        ];
+        let changes = changes.map(|(key, value)| (key.into(), value.map(Arc::from)));
+        assert_eq!(config_changes(&source, &here, &copied), changes);
+    }
+
     proptest! {
         #[test]
         fn nothing_is_committed_outside_of_the_log_nor_below_what_another_has_read(
@@ -201,7 +257,7 @@ mod tests {
                 OffsetVerdict::Commit { offset, exact } => {
                     prop_assert!(log.contains(&offset));
                     prop_assert_eq!(exact, offset == source);
-                    prop_assert!(here.is_none_or(|here| here < offset || ours == Some(here)));
+                    prop_assert!(here.is_none_or(|here| here < offset || here > *log.end() || ours == Some(here)));
                 }
                 OffsetVerdict::Equal => prop_assert!(here.is_some_and(|here| log.contains(&here))),
                 OffsetVerdict::Ahead => prop_assert!(here.is_some() && ours != here),

@@ -1,0 +1,77 @@
+//! The configs of groups that `run` would change. Must not choose them: `domain::groups` does.
+
+use std::sync::Arc;
+
+use crate::cli::plan::rows::{Action, Row};
+use crate::cli::survey::{Pair, Reached};
+use crate::domain::error_chain::chain;
+use crate::domain::group_records::copied_configs;
+use crate::domain::groups::config_changes;
+use crate::kafka::admin::Refusal;
+use crate::kafka::group_configs::{find_group_configs, read_group_configs};
+use crate::wire::error_code::ErrorCode;
+
+const WHAT: &str = "group config";
+
+/// One row for each config to set or to remove.
+pub(super) async fn rows(pair: &Pair<'_>) -> Vec<Row> {
+    let rows = changes(pair).await;
+    rows.unwrap_or_else(|words| vec![pair.row(WHAT, "", Action::Unknown).remark(words)])
+}
+
+async fn changes(pair: &Pair<'_>) -> Result<Vec<Row>, String> {
+    let (source, destination) = (pair.source, pair.destination);
+    let records = (pair.states).group_records(&pair.mirror.name.as_str().into(), |_| true);
+    let copied = copied_configs(&records);
+    let wanted = |group: &str| pair.mirror.groups.filter.matches(group);
+    let more: Vec<Arc<str>> = copied.keys().cloned().collect();
+    let found = find_group_configs(&source.cluster, wanted, more.into_iter(), source.timeout).await;
+    let found = found.map_err(|error| format!("the source: {}", chain(&error)))?;
+    let mut found = found.unwrap_or_default();
+    found.retain(|group, values| {
+        copied.contains_key(group) || !values.as_ref().is_ok_and(|values| values.is_empty())
+    });
+    let groups: Vec<Arc<str>> = found.keys().cloned().collect();
+    let here = read_group_configs(&destination.cluster, &groups, destination.timeout).await;
+    let here = here.map_err(|error| format!("the destination: {}", chain(&error)))?;
+    let mut rows = Vec::new();
+    for (group, values) in found {
+        match (values, here.as_ref().and_then(|here| here.get(&group))) {
+            (Err(refusal), _) => rows.push(unread(pair, source, &group, &refusal)),
+            (_, Some(Err(refusal))) => rows.push(unread(pair, destination, &group, refusal)),
+            (Ok(_), None) => {
+                let words = "the destination is older than Kafka 4.0 and has no configs of groups";
+                rows.push(pair.row(WHAT, &*group, Action::Leave).remark(words));
+            }
+            (Ok(values), Some(Ok(here))) => {
+                let known = copied.get(&group).cloned().unwrap_or_default();
+                let changes = config_changes(&values, here, &known).into_iter();
+                rows.extend(changes.map(|(key, value)| {
+                    let action = if value.is_some() {
+                        Action::Set
+                    } else {
+                        Action::Remove
+                    };
+                    Row {
+                        from: here.get(&key).map(ToString::to_string),
+                        to: value.map(|value| value.to_string()),
+                        ..pair.row(WHAT, format!("{group} {key}"), action)
+                    }
+                }));
+            }
+        }
+    }
+    Ok(rows)
+}
+
+/// The row of a group whose configs a cluster does not show.
+fn unread(pair: &Pair<'_>, reached: &Reached, group: &str, refusal: &Refusal) -> Row {
+    let words = format!("at the {}: {refusal}", reached.cluster.side());
+    if refusal.code != ErrorCode::GROUP_AUTHORIZATION_FAILED {
+        return pair.row(WHAT, group, Action::Unknown).remark(words);
+    }
+    let command = reached
+        .tools
+        .grant(&["DescribeConfigs"], &["--group", group]);
+    (pair.row(WHAT, group, Action::Leave)).remark(format!("{words}; {command}"))
+}

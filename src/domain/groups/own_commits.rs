@@ -1,0 +1,208 @@
+//! Tells truemirror's commits of a group from the commits of other clients, and decides when the state topic must hear of them. Must not
+//! decide which offsets are committed.
+//!
+//! A record precedes each commit, so that the next process knows the commit. A record for every commit of a busy group would flood the
+//! state topic. The record of such a group says that every offset in its partitions is truemirror's, until the group rests or another
+//! client commits. A process that starts from this record can take another client's commit for its own. The group then reads records
+//! again, and skips none.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use crate::domain::group_records::{ANY_OFFSET, OwnCommits};
+
+/// A group is busy after more changes of its offsets without a rest.
+const EXACT_CHANGES: u32 = 3;
+
+/// A group rests if its offsets have not changed for this long.
+const REST: Duration = Duration::from_secs(3_600);
+
+/// An offset for each of some partitions of a topic.
+pub(crate) type TopicOffsets = BTreeMap<i32, i64>;
+
+/// The commits of one group in one destination topic, as the process knows them.
+#[derive(Clone, Debug)]
+pub(crate) struct Tracker {
+    /// The record in the state topic.
+    record: Option<OwnCommits>,
+    /// Partition and offset of our last commits, and of the commits in flight.
+    ours: BTreeSet<(i32, i64)>,
+    changes: u32,
+    changed_at: Duration,
+}
+
+impl Tracker {
+    /// Starts from the record, and from the offsets that the destination has `here`.
+    pub(crate) fn new(record: Option<&OwnCommits>, here: &TopicOffsets, now: Duration) -> Self {
+        let found = here.iter().map(|(partition, offset)| (*partition, *offset));
+        let is_ours = |(partition, offset): &(i32, i64)| {
+            record.is_some_and(|record| record.has(*partition, *offset))
+        };
+        let was_busy = record.is_some_and(|record| wildcards(record).next().is_some());
+        Self {
+            record: record.cloned(),
+            ours: found.filter(is_ours).collect(),
+            changes: if was_busy { u32::MAX } else { 0 },
+            changed_at: now,
+        }
+    }
+
+    /// The record that the state topic must have. With another record the tracker is out of date.
+    pub(crate) fn record(&self) -> Option<&OwnCommits> {
+        self.record.as_ref()
+    }
+
+    /// True if truemirror may replace this commit by a lower offset.
+    pub(crate) fn has(&self, partition: i32, offset: i64) -> bool {
+        self.ours.contains(&(partition, offset))
+    }
+
+    /// Takes the offsets that the destination has `here`, and the offsets that truemirror is about to commit. Returns the record that
+    /// must be written before the commit, if the present record does not do.
+    pub(crate) fn intend(
+        &mut self,
+        here: &TopicOffsets,
+        commits: &TopicOffsets,
+        now: Duration,
+    ) -> Option<OwnCommits> {
+        if now.saturating_sub(self.changed_at) >= REST {
+            self.changes = 0;
+        }
+        let commits = commits
+            .iter()
+            .map(|(partition, offset)| (*partition, *offset));
+        if commits.clone().any(|commit| !self.ours.contains(&commit)) {
+            self.changes = self.changes.saturating_add(1);
+            self.changed_at = now;
+        }
+        self.ours
+            .retain(|(partition, offset)| here.get(partition) == Some(offset));
+        self.ours.extend(commits);
+        let is_busy = self.changes > EXACT_CHANGES;
+        let old = self.record.clone().unwrap_or_default();
+        let new = OwnCommits {
+            offsets: (self.ours.iter())
+                .map(|&(partition, offset)| (partition, if is_busy { ANY_OFFSET } else { offset }))
+                .collect(),
+            limits: old.limits.clone(),
+        };
+        let is_covered = (self.ours.iter()).all(|(partition, offset)| old.has(*partition, *offset));
+        if is_covered && wildcards(&old).all(|wildcard| new.offsets.contains(wildcard)) {
+            return None;
+        }
+        self.record = Some(new.clone());
+        Some(new)
+    }
+}
+
+fn wildcards(record: &OwnCommits) -> impl Iterator<Item = &(i32, i64)> {
+    let offsets = record.offsets.iter();
+    offsets.filter(|(_, offset)| *offset == ANY_OFFSET)
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    /// One partition of a group at the destination, and the process that commits for it.
+    struct Group {
+        here: TopicOffsets,
+        record: Option<OwnCommits>,
+        records: u32,
+        tracker: Tracker,
+        now: Duration,
+    }
+
+    impl Group {
+        fn new() -> Self {
+            Self {
+                here: TopicOffsets::new(),
+                record: None,
+                records: 0,
+                tracker: Tracker::new(None, &TopicOffsets::new(), Duration::ZERO),
+                now: Duration::ZERO,
+            }
+        }
+
+        /// Writes the record of a round, but does not commit.
+        fn intend(&mut self, commit: Option<i64>) {
+            self.now += Duration::from_secs(10);
+            let commits = commit.map(|offset| (0, offset)).into_iter().collect();
+            if let Some(record) = self.tracker.intend(&self.here, &commits, self.now) {
+                self.record = Some(record);
+                self.records += 1;
+            }
+        }
+
+        fn commit(&mut self, offset: i64) {
+            self.intend(Some(offset));
+            self.here.insert(0, offset);
+        }
+
+        fn restart(&mut self) {
+            self.tracker = Tracker::new(self.record.as_ref(), &self.here, self.now);
+        }
+
+        fn is_ours(&self) -> bool {
+            self.tracker.has(0, self.here[&0])
+        }
+    }
+
+    #[test]
+    fn a_busy_group_costs_four_records_however_often_the_process_starts() {
+        let mut group = Group::new();
+        for offset in 0..10_000 {
+            group.commit(offset);
+            if offset % 100 == 99 {
+                group.restart();
+            }
+        }
+        assert_eq!(group.records, 4);
+    }
+
+    #[test]
+    fn another_client_is_noticed_after_a_restart_unless_the_group_was_busy() {
+        for (commits, rests, is_ours) in [(3, false, false), (4, false, true), (4, true, false)] {
+            let mut group = Group::new();
+            (0..commits).for_each(|offset| group.commit(offset));
+            if rests {
+                group.now += REST;
+                group.intend(None);
+            }
+            group.here.insert(0, 80);
+            group.restart();
+            assert_eq!(group.is_ours(), is_ours, "{commits} {rests}");
+        }
+    }
+
+    #[test]
+    fn another_client_that_a_process_has_seen_stays_known() {
+        let mut group = Group::new();
+        (0..10).for_each(|offset| group.commit(offset));
+        group.here.insert(0, 80);
+        assert!(!group.is_ours());
+        group.intend(None);
+        group.restart();
+        assert!(!group.is_ours());
+    }
+
+    proptest! {
+        #[test]
+        fn our_commit_is_known_after_every_kill(steps in prop::collection::vec((0..5, 0_i64..9), 0..40)) {
+            let mut group = Group::new();
+            group.commit(0);
+            for (step, offset) in steps {
+                match step {
+                    0 => group.commit(offset),
+                    1 => group.intend(Some(offset)),
+                    2 => group.intend(None),
+                    3 => group.now += REST,
+                    _ => group.restart(),
+                }
+                prop_assert!(group.is_ours());
+            }
+        }
+    }
+}

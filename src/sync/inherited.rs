@@ -1,0 +1,262 @@
+//! Takes over the commits that the destination has from before a copy: after a truncation, and on the way back. Moves a group back if
+//! it has read records that the log does not have any more. Must not ask the source, nor apply the filter of groups: every group of the
+//! destination would skip records.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use futures::future::join_all;
+use futures::{StreamExt, stream};
+use tracing::{info, warn};
+
+use super::committed::{COMMITS_AT_ONCE, Offsets, by_topic};
+use super::context::MirrorContext;
+use super::recorded_groups::{Change, Recorded};
+use super::tally::Tally;
+use crate::coordinator::Unavailable;
+use crate::domain::group_records::{
+    Ends, GroupKey, GroupRecords, GroupValue, OwnCommits, all_commits, commits_key,
+    inherited_topics, own_commits,
+};
+use crate::domain::state::DesiredState;
+use crate::domain::types::{BrokerId, TopicPartition};
+use crate::kafka::cluster::{Lane, Side};
+use crate::kafka::group_offsets::{
+    Committed, GroupCallError, commit_at, passes, read_groups, refuses_for_members,
+};
+use crate::wire::error_code::ErrorCode;
+
+/// A group at the destination.
+struct Group {
+    coordinator: BrokerId,
+    is_share: bool,
+    offsets: Offsets,
+}
+
+/// The groups of the destination.
+struct Groups {
+    found: BTreeMap<Arc<str>, Group>,
+    /// False if a broker or a group has not answered.
+    is_complete: bool,
+}
+
+/// True while truemirror truncates the topic. Its groups can still read the records that are to be removed.
+fn is_being_cut(context: &MirrorContext, topic: &Arc<str>) -> bool {
+    let known = context.states.model().topic(&context.mirror, topic);
+    known.is_some_and(|known| known.recreating.is_some())
+}
+
+/// True for a topic that was stopped, and whose offsets belong to its clients.
+pub(super) fn is_given_back(context: &MirrorContext, topic: &Arc<str>) -> bool {
+    let known = context.states.model().topic(&context.mirror, topic);
+    known.is_some_and(|known| {
+        known.desired == DesiredState::Stopped
+            && (known.last_round_made || !known.is_to_be_given_back())
+    })
+}
+
+/// The topics whose commits can be taken over now, each with the ends of its logs at the start of the copy.
+pub(super) fn due(context: &MirrorContext, records: &GroupRecords) -> BTreeMap<Arc<str>, Ends> {
+    let mut topics = inherited_topics(records);
+    topics.retain(|topic, _| !is_being_cut(context, topic));
+    topics
+}
+
+/// Records the inherited commits, and moves groups back. Returns false if there was nothing to do.
+pub(super) async fn take_over(
+    context: &MirrorContext,
+    records: &mut Recorded,
+    tally: &mut Tally,
+) -> Result<bool, Unavailable> {
+    let topics = due(context, &records.all);
+    let waiting: BTreeSet<Arc<str>> = (limited(context, &records.all).into_iter())
+        .map(|(_, group, _)| group)
+        .collect();
+    if topics.is_empty() && waiting.is_empty() {
+        return Ok(false);
+    }
+    let wanted = |group: &str| !topics.is_empty() || waiting.contains(group);
+    let groups = read(context, wanted, tally).await;
+    let inherited = inherit(&records.all, &topics, &groups);
+    records.write(inherited).await?;
+    let moved = move_back(context, &records.all, &groups, tally).await;
+    records.write(moved).await?;
+    Ok(true)
+}
+
+/// Topic, group and record of each group that must go back.
+fn limited(
+    context: &MirrorContext,
+    records: &GroupRecords,
+) -> Vec<(Arc<str>, Arc<str>, OwnCommits)> {
+    all_commits(records)
+        .filter(|(topic, _, own)| !own.limits.is_empty() && !is_being_cut(context, topic))
+        .map(|(topic, group, own)| (Arc::clone(topic), Arc::clone(group), own.clone()))
+        .collect()
+}
+
+/// Asks every broker of the destination for its `wanted` groups.
+async fn read(
+    context: &MirrorContext,
+    wanted: impl Fn(&str) -> bool + Sync,
+    tally: &mut Tally,
+) -> Groups {
+    let destination = &context.destination;
+    let brokers: Vec<BrokerId> = destination.leaders().brokers.keys().copied().collect();
+    let asked = brokers.iter().map(async |broker| {
+        let connection = destination.broker(*broker, Lane::Groups).await?;
+        read_groups(&connection, &wanted, context.request_timeout).await
+    });
+    let (mut found, failed) = (BTreeMap::new(), tally.failed);
+    for (broker, answer) in brokers.iter().zip(join_all(asked).await) {
+        let answer = answer.unwrap_or_else(|error| {
+            tally.unreached(&format!("groups of destination broker {broker}"), &error);
+            Default::default()
+        });
+        for (name, offsets) in answer.offsets {
+            match offsets {
+                Ok(offsets) => {
+                    let group = Group {
+                        coordinator: *broker,
+                        is_share: answer.shares.contains(&name),
+                        offsets,
+                    };
+                    found.insert(name, group);
+                }
+                Err(code) => {
+                    let what = format!("group {name} at the destination");
+                    tally.of_group(Side::Destination, &name, &what, code);
+                }
+            }
+        }
+    }
+    let is_complete = !brokers.is_empty() && tally.failed == failed;
+    Groups { found, is_complete }
+}
+
+/// A record for each group with commits in these topics. The record of a topic goes last, when all groups are known.
+fn inherit(
+    records: &GroupRecords,
+    topics: &BTreeMap<Arc<str>, Ends>,
+    groups: &Groups,
+) -> Vec<Change> {
+    let mut changes = Vec::new();
+    for (name, group) in &groups.found {
+        for (topic, offsets) in by_topic(&group.offsets) {
+            let is_new = own_commits(records, &topic, name).is_none();
+            let Some(ends) = topics.get(&topic).filter(|_| is_new) else {
+                continue;
+            };
+            let mut own = OwnCommits::inherited(offsets, ends);
+            // A share group also remembers acknowledged records behind its start offset. It forgets them when the offset is set.
+            if group.is_share {
+                own.limits.clone_from(ends);
+            }
+            changes.push((commits_key(&topic, name), Some(GroupValue::Commits(own))));
+        }
+    }
+    if groups.is_complete {
+        let done = topics.keys().cloned();
+        changes.extend(done.map(|topic| (GroupKey::Inherited { topic }, None)));
+    }
+    changes
+}
+
+/// The commits that move a group back to its limits in a topic.
+fn commits(group: &Group, topic: &Arc<str>, limits: &Ends) -> Offsets {
+    let commits = limits.iter().filter_map(|(partition, limit)| {
+        let name = TopicPartition {
+            topic: Arc::clone(topic),
+            partition: *partition,
+        };
+        let found = group.offsets.get(&name)?.offset;
+        let commit = Committed {
+            offset: found.min(*limit),
+            metadata: "".into(),
+        };
+        (found > *limit || group.is_share).then_some((name, commit))
+    });
+    commits.collect()
+}
+
+/// Moves the groups back that have limits. Returns the records of the groups that need not go back any more.
+async fn move_back(
+    context: &MirrorContext,
+    records: &GroupRecords,
+    groups: &Groups,
+    tally: &mut Tally,
+) -> Vec<Change> {
+    let known = limited(context, records)
+        .into_iter()
+        .filter(|(_, name, _)| groups.is_complete || groups.found.contains_key(name));
+    let known: Vec<_> = known.collect();
+    let sent = stream::iter(known).map(|(topic, name, own)| async move {
+        let Some(group) = groups.found.get(&name) else {
+            return (topic, name, own, Offsets::new(), Ok(Vec::new()));
+        };
+        let commits = commits(group, &topic, &own.limits);
+        let at = (&context.destination, group.coordinator);
+        let answers = commit_at(at, &name, group.is_share, &commits, context.request_timeout).await;
+        (topic, name, own, commits, answers)
+    });
+    let outcomes: Vec<_> = sent.buffered(COMMITS_AT_ONCE).collect().await;
+    let mut changes = Vec::new();
+    for (topic, group, mut own, commits, answers) in outcomes {
+        if is_settled(context, &group, &commits, answers, tally) {
+            own.limits.clear();
+            changes.push((commits_key(&topic, &group), Some(GroupValue::Commits(own))));
+        }
+    }
+    changes
+}
+
+/// Reports the responses to the commits of a group. False if the next round must commit again.
+fn is_settled(
+    context: &MirrorContext,
+    group: &str,
+    commits: &Offsets,
+    answers: Result<Vec<(TopicPartition, ErrorCode)>, GroupCallError>,
+    tally: &mut Tally,
+) -> bool {
+    let answers: BTreeMap<_, _> = match answers {
+        Ok(answers) => answers.into_iter().collect(),
+        Err(error) => {
+            tally.unreached(&format!("commit for group {group}"), &error);
+            return false;
+        }
+    };
+    let mut is_settled = true;
+    for (name, Committed { offset, .. }) in commits {
+        let (mirror, topic, partition) = (&context.mirror, &name.topic, name.partition);
+        let code = answers.get(name).copied();
+        let code = code.unwrap_or(ErrorCode::REQUEST_TIMED_OUT);
+        if code.is_none() {
+            tally.committed += 1;
+            info!(
+                %mirror, group, %topic, partition, offset,
+                "group moved back to the end of the common records: it reads the records of the source from there"
+            );
+            continue;
+        }
+        let what = format!(
+            "group {group} can skip records of {name} from offset {offset} on, because it has read records there that the destination \
+             no longer has; truemirror cannot move it back"
+        );
+        if !passes(code) && is_given_back(context, topic) {
+            warn!(
+                %mirror, %code,
+                "{what}. The topic is stopped, so truemirror does not retry: reset the group with kafka-consumer-groups.sh --reset-offsets"
+            );
+            continue;
+        }
+        is_settled = false;
+        if refuses_for_members(code) {
+            let words =
+                format!("{what} while it has members: stop its consumers at the destination");
+            tally.failed(words, false);
+        } else {
+            tally.of_group(Side::Destination, group, &what, code);
+        }
+    }
+    is_settled
+}

@@ -1,0 +1,48 @@
+//! The records about a mirror's groups during one round: read at its start, and kept up to date with its writes. Must not decide what
+//! is written.
+
+use std::sync::Arc;
+
+use super::context::MirrorContext;
+use crate::coordinator::{Handle, Unavailable};
+use crate::domain::group_records::{GroupKey, GroupRecords, GroupValue, inherited_topics};
+
+/// A new value for a key, or its removal.
+pub(super) type Change = (GroupKey, Option<GroupValue>);
+
+/// The records of a mirror that this process coordinates.
+#[derive(Debug)]
+pub(super) struct Recorded {
+    states: Handle,
+    mirror: Arc<str>,
+    pub(super) all: GroupRecords,
+}
+
+impl Recorded {
+    pub(super) async fn read(context: &MirrorContext) -> Result<Self, Unavailable> {
+        Ok(Self {
+            all: context.states.group_records(&context.mirror).await?,
+            states: context.states.clone(),
+            mirror: Arc::clone(&context.mirror),
+        })
+    }
+
+    /// Writes the changes. After an error the round must not act on them, and the next round reads the records again.
+    pub(super) async fn write(&mut self, changes: Vec<Change>) -> Result<(), Unavailable> {
+        if changes.is_empty() {
+            return Ok(());
+        }
+        let inherited = inherited_topics(&self.all);
+        let written = (self.states).write_groups(&self.mirror, inherited, changes.clone());
+        if !written.await? {
+            return Err(Unavailable::Loading);
+        }
+        for (key, value) in changes {
+            match value {
+                Some(value) => self.all.insert(key, value),
+                None => self.all.remove(&key),
+            };
+        }
+        Ok(())
+    }
+}

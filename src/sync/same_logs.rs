@@ -1,0 +1,80 @@
+//! Finds out whether the source's offsets still mean the records of the copies. A source that has lost the end of a log gives the same
+//! offsets to other records, and its groups can commit them before the owner of the partition has noticed. Must not change a state.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use futures::{StreamExt, stream};
+use tokio::time::{Instant, timeout_at};
+use tracing::debug;
+
+use super::context::MirrorContext;
+use crate::domain::error_chain::chain;
+use crate::domain::types::{LeaderEpoch, TopicPartition};
+use crate::kafka::group_offsets::Logs;
+use crate::kafka::last_record::is_at_source;
+
+/// The time limit of one partition, and of all partitions of a round. The last round of a topic must end soon.
+const PARTITION_TIMEOUT: Duration = Duration::from_secs(1);
+const ROUND_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// Partitions that are compared at the same time.
+const AT_ONCE: usize = 16;
+
+/// The result of a comparison that has not found both logs equal.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Doubt {
+    /// The source has lost the last record of the copy.
+    Differs,
+    /// A cluster has not answered in time.
+    Unknown,
+}
+
+/// The partitions whose logs were equal, each with the source's leader epoch at that time. A log loses its end only with a new epoch.
+#[derive(Debug, Default)]
+pub(super) struct SameLogs(BTreeMap<TopicPartition, LeaderEpoch>);
+
+impl SameLogs {
+    /// Compares the ends of these copies with the source, once for each leader epoch. The source's metadata must be newer than the
+    /// offsets of its groups.
+    pub(super) async fn doubts(
+        &mut self,
+        context: &MirrorContext,
+        copies: Logs,
+    ) -> BTreeMap<TopicPartition, Doubt> {
+        let (source, destination) = (&context.source, &context.destination);
+        let until = Instant::now() + ROUND_TIMEOUT;
+        let new = copies.into_iter().filter_map(|(name, log)| {
+            let (epoch, known) = (source.leader(&name).map(|led| led.1), self.0.get(&name));
+            let is_known = known.is_some_and(|known| epoch.is_none_or(|epoch| epoch == *known));
+            (!is_known).then_some((name, log, epoch))
+        });
+        let compared = stream::iter(new.collect::<Vec<_>>()).map(|(name, log, epoch)| async move {
+            let range = *log.start()..*log.end();
+            let found = is_at_source(source, destination, &name, range, PARTITION_TIMEOUT);
+            let doubt = match timeout_at(until, Box::pin(found)).await {
+                Ok(Ok(is_same)) => (!is_same).then_some(Doubt::Differs),
+                Ok(Err(error)) => {
+                    debug!(partition = %name, error = %chain(&error), "last record of the copy not compared");
+                    Some(Doubt::Unknown)
+                }
+                Err(_) => Some(Doubt::Unknown),
+            };
+            (name, epoch, doubt)
+        });
+        let compared: Vec<_> = compared.buffer_unordered(AT_ONCE).collect().await;
+        let mut doubts = BTreeMap::new();
+        for (name, epoch, doubt) in compared {
+            match doubt {
+                Some(doubt) => doubts.extend([(name, doubt)]),
+                None => self.0.extend(epoch.map(|epoch| (name, epoch))),
+            }
+        }
+        doubts
+    }
+
+    /// Forgets the partitions that do not fit.
+    pub(super) fn retain(&mut self, fits: impl Fn(&TopicPartition) -> bool) {
+        self.0.retain(|name, _| fits(name));
+    }
+}
