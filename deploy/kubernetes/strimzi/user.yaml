@@ -19,6 +19,6 @@ spec:
       - resource: {type: topic, name: __mirror_state}
         operations: [Create, Write, Read, Describe, DescribeConfigs]
       - resource: {type: group, name: "*"}
-        operations: [Read]
+        operations: [Read, DescribeConfigs, AlterConfigs]
       - resource: {type: cluster}
         operations: [Alter, DescribeConfigs]

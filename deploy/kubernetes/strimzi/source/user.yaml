@@ -16,4 +16,4 @@ spec:
       - resource: {type: topic, name: payments-, patternType: prefix}
         operations: *topic
       - resource: {type: group, name: "*"}
-        operations: [Describe]
+        operations: [Describe, DescribeConfigs]
