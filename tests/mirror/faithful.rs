@@ -21,7 +21,9 @@ use crate::support::poll_until;
 use crate::support::producer::{Producer, ProducerOptions, TestRecord, records};
 use crate::support::segments::batches;
 use crate::support::status::{is_in, partition, reason, wait_failed, wait_mirrored};
-use crate::support::steps::{arrives, end_of, produce, reconfigure, restart, start, trim, wait_in};
+use crate::support::steps::{
+    arrives, end_of, grow, produce, reconfigure, restart, start, trim, trim_partition, wait_in,
+};
 
 /// Compaction as soon as there is anything to clean.
 const CLEANED_AT_ONCE: [(&str, &str); 4] = [
@@ -471,6 +473,57 @@ async fn a_gap_stops_the_partition_where_the_policy_says_so() {
     produce(source, &good, 0, &records(3, 5)).await;
     arrives(source, destination, &[&good]).await;
     assert_eq!(end_of(destination, &topic).await, 50);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_added_partition_that_lost_records_before_its_first_copy_has_a_gap() {
+    let (source, destination) = shared_pair().await;
+    let topic = unique("gap-added");
+    source.create_topic(&topic, 1, 1, &[]).await;
+    produce(source, &topic, 0, &records(1, 5)).await;
+    let mut daemon = start(source, destination, &[&topic]);
+    wait_mirrored(&mut daemon, &topic, 0).await;
+    crate::support::steps::end(&mut daemon).await;
+    let (lenient, strict) = (
+        "[mirror.source]",
+        "policy.on_gap = \"fail\"\n[mirror.source]",
+    );
+    reconfigure(&daemon, lenient, strict);
+    grow(source, &topic, 2).await;
+    produce(source, &topic, 1, &records(2, 50)).await;
+    trim_partition(source, &topic, 1, 20).await;
+    daemon.start_again();
+    wait_failed(&mut daemon, &topic, 1, &["offsets 0 to 19", "on_gap"]).await;
+
+    // The lag of a FAILED partition follows the source.
+    produce(source, &topic, 1, &records(3, 10)).await;
+    let lags = |status: &_| partition(status, &topic, 1).unwrap()["lag_records"] == 60;
+    daemon.wait_until("the lag has grown", lags).await;
+
+    crate::support::steps::end(&mut daemon).await;
+    reconfigure(&daemon, strict, lenient);
+    daemon.start_again();
+    wait_failed(&mut daemon, &topic, 1, &["on_gap"]).await;
+    done(
+        &mut daemon,
+        &["recover", "--mirror", "test", "--topics", &topic],
+    )
+    .await;
+    wait_mirrored(&mut daemon, &topic, 1).await;
+    assert_eq!(
+        daemon.metric_sum("truemirror_gap_offsets_total", &[]).await,
+        20.0
+    );
+    let mirrored = daemon.metric_sum("truemirror_records_mirrored_total", &[]);
+    assert_eq!(mirrored.await, 40.0);
+    let starts_at_20 = async || {
+        let found = ends(&destination.direct_bootstrap(), &topic, "read_uncommitted").await[&1];
+        (found == (20, 60))
+            .then_some(())
+            .ok_or(format!("{found:?}"))
+    };
+    poll_until("the copy starts where the source starts", starts_at_20).await;
+    arrives(source, destination, &[&topic]).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -1,13 +1,15 @@
 //! A source that answers without its records, or not at all.
 
+use crate::support::checker::read_all;
 use crate::support::daemon::{Daemon, config};
 use crate::support::kafka::unique;
+use crate::support::operate::done;
 use crate::support::pairs::proxied_pair;
 use crate::support::producer::records;
 use crate::support::proxy::{Action, Mode, Rule};
 use crate::support::raw::{FETCH, on_fetch_answer};
 use crate::support::status::reason;
-use crate::support::steps::{arrives, end, produce, start};
+use crate::support::steps::{arrives, end, produce, start, stop_and_time, wait_in};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_answer_without_records_is_not_taken_for_a_hole() {
@@ -73,5 +75,52 @@ async fn a_dead_source_is_noticed_before_the_next_listing() {
         daemon
             .wait_until("the status follows the source", is_shown)
             .await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_stop_copies_from_a_source_that_has_just_returned_and_counts_what_it_leaves() {
+    let turn = proxied_pair().await;
+    let (source, destination) = (turn.source, turn.destination);
+    let topics = ["returned", "paused", "dead"].map(unique);
+    let all @ [returned, paused, dead] = topics.each_ref().map(String::as_str);
+    for topic in all {
+        source.create_topic(topic, 1, 1, &[]).await;
+        produce(source, topic, 0, &records(1, 10)).await;
+    }
+    let mut daemon = start(source, destination, &all);
+    arrives(source, destination, &all).await;
+    done(
+        &mut daemon,
+        &["pause", "--mirror", "test", "--topics", paused],
+    )
+    .await;
+    wait_in(&mut daemon, paused, 0, "PAUSED").await;
+
+    source.proxy().set_mode_of_all(Mode::Refuse);
+    end(&mut daemon).await;
+    for topic in all {
+        produce(source, topic, 0, &records(2, 7)).await;
+    }
+    daemon.start_again();
+    daemon.wait_logged(&["cluster cannot be reached"]).await;
+    stop_and_time(&mut daemon, dead, 1).await;
+    source.proxy().set_mode_of_all(Mode::Pass);
+    stop_and_time(&mut daemon, returned, 1).await;
+    stop_and_time(&mut daemon, paused, 1).await;
+
+    for (topic, copied, missing) in [
+        (returned, 17, None),
+        (paused, 10, Some("7")),
+        (dead, 10, Some("unknown")),
+    ] {
+        let found = read_all(&destination.direct_bootstrap(), topic, "read_committed").await;
+        assert_eq!(found.len(), copied, "{topic}");
+        let warned = daemon.log_lines_with(&["WARN", "stopping", topic]);
+        assert_eq!(warned.len(), usize::from(missing.is_some()), "{warned:#?}");
+        if let Some(missing) = missing {
+            let fields = format!("partition=0 mirrored_end_offset=10 missing_offsets={missing}");
+            assert!(warned[0].contains(&fields), "{warned:#?}");
+        }
     }
 }

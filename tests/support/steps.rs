@@ -64,8 +64,13 @@ pub async fn produce(cluster: &KafkaCluster, topic: &str, partition: i32, record
 
 /// Removes the records of partition 0 below `offset`.
 pub async fn trim(cluster: &KafkaCluster, topic: &str, offset: i64) {
+    trim_partition(cluster, topic, 0, offset).await;
+}
+
+/// Removes the records of a partition below `offset`.
+pub async fn trim_partition(cluster: &KafkaCluster, topic: &str, index: i32, offset: i64) {
     let partition = DeleteRecordsPartition::default()
-        .with_partition_index(0)
+        .with_partition_index(index)
         .with_offset(offset);
     let asked = DeleteRecordsTopic::default()
         .with_name(TopicName(StrBytes::from_string(topic.into())))
@@ -74,7 +79,7 @@ pub async fn trim(cluster: &KafkaCluster, topic: &str, offset: i64) {
         .with_topics(vec![asked])
         .with_timeout_ms(10_000);
     poll_until("records are removed", async || {
-        let leader = cluster.internal_address(cluster.leader_of(topic, 0).await);
+        let leader = cluster.internal_address(cluster.leader_of(topic, index).await);
         let answer = client::call(leader, 2, &request, Duration::from_secs(15)).await?;
         match answer.topics[0].partitions[0].error_code {
             0 => Ok(()),
