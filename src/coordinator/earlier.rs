@@ -7,6 +7,7 @@ use std::sync::Arc;
 use super::ReadModel;
 use crate::domain::align::Shared;
 use crate::domain::history::{Author, Fact, History};
+use crate::domain::state::DesiredState;
 use crate::domain::state_log::MirrorPartition;
 use crate::domain::types::{TopicId, TopicPartition};
 
@@ -112,9 +113,13 @@ impl Found {
         for mirror in mirrors {
             let author = author(Some(&mirror));
             let known = model.topic(&mirror, topic);
-            let has_copied =
-                known.is_some_and(|one| (one.source_topic_id, one.destination_topic_id) == ids);
-            if has_copied && author != Author::Itself {
+            let known = known.filter(|one| one.destination_topic_id == ids.1);
+            let has_copied = known
+                .as_ref()
+                .is_some_and(|one| one.source_topic_id == ids.0);
+            // A stopped copy of a third topic also counts: it can be the end of a chain that began at the other one.
+            let is_stopped = known.is_some_and(|one| one.desired == DesiredState::Stopped);
+            if (has_copied || is_stopped) && author != Author::Itself {
                 related = Some(author);
             }
             for index in partitions.clone() {

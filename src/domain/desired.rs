@@ -21,6 +21,8 @@ pub struct TopicSet {
     pub known: bool,
     /// By destination broker: a sample of the partitions that it leads and that other producers may write to.
     pub others: BTreeMap<BrokerId, Vec<TopicPartition>>,
+    /// Topics that were stopped, and were not listed since their start. A way back can have changed their ids, partitions and history.
+    pub outdated: BTreeSet<Arc<str>>,
 }
 
 impl TopicSet {

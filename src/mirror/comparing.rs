@@ -15,6 +15,9 @@ use crate::verify::alignment;
 /// The comparison with an empty copy reads no records, so more of them can share a round trip.
 const EMPTY_AT_ONCE: usize = 16;
 
+/// The reason of a partition whose topic is [outdated](crate::domain::desired::TopicSet::outdated).
+const NOT_LISTED: &str = "both clusters have not listed the topic since its start";
+
 impl Mirror {
     pub(super) fn send_reads(&mut self) {
         for question in self
@@ -48,9 +51,13 @@ impl Mirror {
         }
         for (pair, key, partition, end) in due {
             let (question, generation) = (self.question(partition, end), partition.generation);
+            let waits = self.topics.outdated.contains(&partition.name.topic) && !question.stops;
             self.asked.push(
                 async move {
-                    let alignment = Box::pin(alignment::align(question)).await;
+                    let alignment = match waits {
+                        true => alignment::Alignment::Unavailable(NOT_LISTED.to_owned()),
+                        false => Box::pin(alignment::align(question)).await,
+                    };
                     Event::Aligned {
                         pair,
                         key,

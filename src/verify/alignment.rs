@@ -442,7 +442,10 @@ impl Question {
                 return Ok(Err(failure));
             }
         }
-        if ownership.met_foreign() && self.shared.adopted_below.is_none() {
+        // An earlier stop can have left out a transaction below the window, which the source has committed since.
+        let is_short = !self.is_adopted() && self.shared.fact.is_some();
+        let is_short = is_short && window.from > self.shared.below.max(floor);
+        if is_short || ownership.met_foreign() && self.shared.adopted_below.is_none() {
             return Ok(Ok(None));
         }
         // The first batch of the source may begin far below the window.

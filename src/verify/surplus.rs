@@ -142,7 +142,9 @@ async fn search(logs: &Uncompared<'_>) -> Result<Surplus, NoSurplus> {
         false => shared.below,
     };
     let window = range(Shared { below, ..shared }.compared_from(first, end), end);
-    let committed = first < shared.written_by_clients_below();
+    // Aborted records are a difference only among the offsets that the mirror wrote.
+    let running = shared.running();
+    let committed = running.is_none_or(|round| first < round.written_from);
     let shared_records = sides.reader(Side::Destination, window, committed);
     let start = proof_start(shared_records, below).await;
     let start = start.map_err(Unread::destination)?;

@@ -8,6 +8,7 @@ use crate::support::groups::{commit, wait_offset};
 use crate::support::kafka::{ConfigOf, KafkaCluster, unique};
 use crate::support::pairs::proxied_pair;
 use crate::support::producer::records;
+use crate::support::segments::batches;
 use crate::support::status::wait_mirrored;
 use crate::support::steps::{arrives, end_of, produce, wait_in};
 use crate::support::{HANG, poll_until};
@@ -199,12 +200,11 @@ async fn its_commands_move_fail_over_go_back_and_undo_what_is_held() {
         .await;
     shell.until(&mut other, forget, "").await;
     other.kill();
-    let recreating = text.replace("on_divergence = \"fail\"", "on_divergence = \"recreate\"");
-    std::fs::write(daemon.config_file(), &recreating).unwrap();
-    daemon.wait_logged(&["configuration reloaded"]).await;
+    let kept = batches(destination, TOPIC, 0).await;
     shell.until(&mut daemon, start, "").await;
     wait_in(&mut daemon, TOPIC, 0, "MIRRORING").await;
     arrives(source, destination, &[TOPIC]).await;
+    assert!(batches(destination, TOPIC, 0).await.starts_with(&kept));
 
     source.kill(1);
     let gone = runbook.commands("Failover: the source is down");
@@ -220,6 +220,9 @@ async fn its_commands_move_fail_over_go_back_and_undo_what_is_held() {
     // And once more, until all processes are gone.
     source.start_again(1);
     source.wait_ready().await;
+    let recreating = text.replace("on_divergence = \"fail\"", "on_divergence = \"recreate\"");
+    std::fs::write(daemon.config_file(), &recreating).unwrap();
+    daemon.wait_logged(&["configuration reloaded"]).await;
     shell.until(&mut daemon, start, "").await;
     wait_in(&mut daemon, TOPIC, 0, "MIRRORING").await;
     arrives(source, destination, &[TOPIC]).await;

@@ -659,6 +659,7 @@ impl Keeper {
             // owners of the state topic's partitions must remove the mirror's records.
             known: self.known || self.deletion.is_seen(),
             others: self.others.clone(),
+            outdated: self.outdated(),
         };
         let changed = self.sets.send_if_modified(|sent| {
             let changed = **sent != set;

@@ -365,6 +365,28 @@ impl Keeper {
         self.coordinated = coordinates;
     }
 
+    /// Marks stopped topics as outdated, and lists both clusters again after their start. True if a topic got the mark.
+    fn follow_starts(&mut self) -> bool {
+        let mut is_news = false;
+        for (name, value) in self.stage.states.model().topics(&self.stage.mirror) {
+            let Some(topic) = self.topics.get_mut(&name) else {
+                continue;
+            };
+            if value.desired == DesiredState::Stopped {
+                is_news |= !std::mem::replace(&mut topic.outdated, true);
+            } else if topic.outdated && topic.missed_at_source == 0 {
+                self.try_again_soon();
+            }
+        }
+        is_news
+    }
+
+    /// See [`TopicSet::outdated`](crate::domain::desired::TopicSet::outdated).
+    pub(super) fn outdated(&self) -> BTreeSet<Arc<str>> {
+        let outdated = self.topics.iter().filter(|(_, topic)| topic.outdated);
+        outdated.map(|(name, _)| Arc::clone(name)).collect()
+    }
+
     /// Holds a topic as soon as the owner of one of its partitions has compared both logs.
     pub(super) fn hold_adopted(&mut self, states: &BTreeMap<MirrorPartition, PartitionValue>) {
         let adopted: BTreeSet<Arc<str>> = states
@@ -399,7 +421,7 @@ impl Keeper {
             return;
         }
         self.forgive_recovered();
-        if self.follow_recreated() {
+        if self.follow_starts() | self.follow_recreated() {
             self.publish();
         }
         if !self.coordinates() {

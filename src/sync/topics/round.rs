@@ -46,12 +46,17 @@ impl Keeper {
         }
         let missed = std::mem::take(&mut topic.missed_at_source);
         if topic.busy {
+            if topic.outdated {
+                self.try_again_soon();
+            }
             return;
         }
+        let is_stopped = self.desired(name) == DesiredState::Stopped;
         let shared =
             there.map(|there| self.history(name, (source_topic_id, there.topic_id), partitions));
         if let Some(topic) = self.topics.get_mut(name) {
             topic.entry.shared = shared.unwrap_or_default();
+            topic.outdated = is_stopped;
         }
         if self.is_recreated(name) {
             self.compare_recreated(name, partitions, there);
@@ -129,7 +134,9 @@ impl Keeper {
         {
             return;
         }
-        let circle = self.circle(name).map(|mirror| {
+        // The way back of a stopped topic is no loop. A start lists the topic again before it compares the logs.
+        let is_at_rest = is_stopped && self.topics.get(name).is_some_and(|topic| topic.ready);
+        let circle = self.circle(name).filter(|_| !is_at_rest).map(|mirror| {
             format!(
                 "mirror loop: mirror {mirror} of the source cluster mirrors this topic from this destination; stop it there first"
             )

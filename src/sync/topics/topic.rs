@@ -19,6 +19,8 @@ pub(super) struct Topic {
     pub(super) odd_at_destination: bool,
     /// The mirror's coordinator was recreating the topic at the last check.
     pub(super) recreating: bool,
+    /// The topic was stopped, and was not listed since its start.
+    pub(super) outdated: bool,
     /// The source's listings do not have it any more.
     pub(super) deleted: bool,
     /// The state topic has shown a FAILED partition since the topic failed for good.
@@ -41,6 +43,7 @@ impl Topic {
             missed_at_destination: 0,
             odd_at_destination: false,
             recreating: false,
+            outdated: false,
             deleted: false,
             blamed: false,
             restored_by: None,
