@@ -719,6 +719,7 @@ fn describe_cluster_mirrors() {
                             next_retry_ms: 500,
                             sidecar: Some("s1".into()),
                             state_epoch: 11,
+                            verified_share: -1,
                             verified_offset: -1,
                             last_verified_ms: -1,
                         },

@@ -387,7 +387,7 @@ async fn describe_json_has_the_references_names_and_ours() {
             "mirror": "east", "topic": "orders", "partition": index, "sourceOffset": 1500, "destinationOffset": 1400,
             "lag": 100, "state": "MIRRORING", "retryAttempt": 0, "errorMessage": null, "lagSeconds": 2.5,
             "undecidedRecords": null, "sourceLogStartOffset": null, "nextRetrySeconds": null, "sidecar": format!("s{index}"),
-            "verifiedOffset": null, "lastVerifiedSeconds": null,
+            "verifiedShare": null, "verifiedOffset": null, "lastVerifiedSeconds": null,
             "stateEpoch": 4, "desiredState": "MIRRORING", "sourceReachable": false,
             "heldConfigs": held.clone(), "writeDenied": true, "rescueTopic": null, "jobs": jobs.clone()
         })
@@ -396,7 +396,7 @@ async fn describe_json_has_the_references_names_and_ours() {
         "mirror": "east", "topic": "orders", "partition": 2, "sourceOffset": -1, "destinationOffset": -1,
         "lag": -1, "state": "FAILED", "retryAttempt": -1, "errorMessage": "changed by another writer at offset 7",
         "lagSeconds": null, "undecidedRecords": null, "sourceLogStartOffset": null, "nextRetrySeconds": null,
-        "verifiedOffset": null, "lastVerifiedSeconds": null, "sidecar": null, "stateEpoch": 9, "desiredState": "MIRRORING", "sourceReachable": false,
+        "verifiedShare": null, "verifiedOffset": null, "lastVerifiedSeconds": null, "sidecar": null, "stateEpoch": 9, "desiredState": "MIRRORING", "sourceReachable": false,
         "heldConfigs": held.clone(), "writeDenied": true, "rescueTopic": null, "jobs": jobs.clone()
     });
     assert_eq!(found, json!([owned(0), owned(1), failed]));

@@ -252,8 +252,10 @@ pub struct PartitionStatus {
 /// The result of the last comparison: the newest records are equal on both clusters.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct VerifiedStatus {
-    /// Up to this offset, exclusive.
+    /// The end of the newest sample, exclusive.
     pub offset: i64,
+    /// How many of 10,000 offsets in both logs this process has found equal.
+    pub share: i16,
     /// Seconds since the comparison.
     pub seconds: f64,
 }

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use serde::Serialize;
 
+use crate::domain::verification::fraction;
 use crate::wire::mirror_rpc::{DescribedMirror, DescribedMirrorPartition};
 
 /// The answer of another process to DescribeClusterMirrors.
@@ -61,6 +62,7 @@ struct PartitionJson<'a> {
     lag_records: Option<i64>,
     undecided_records: Option<i64>,
     lag_seconds: Option<f64>,
+    verified_share: Option<f64>,
     verified_offset: Option<i64>,
     last_verified_seconds: Option<f64>,
 }
@@ -98,6 +100,7 @@ fn partition<'a>(topic: &'a str, one: &'a DescribedMirrorPartition) -> Partition
         lag_records: known(one.lag),
         undecided_records: known(one.undecided_records),
         lag_seconds: seconds(one.lag_ms),
+        verified_share: fraction(one.verified_share),
         verified_offset: known(one.verified_offset),
         last_verified_seconds: seconds(one.last_verified_ms),
     }

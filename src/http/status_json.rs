@@ -7,6 +7,7 @@ use crate::domain::status::{
     ClusterStatus, GroupStatus, HeldTopic, JobStatus, MemberStatus, MirrorStatus, OpenTransaction,
     PartitionStatus, RecordedMirror, RecordedPartition, Status, TopicError,
 };
+use crate::domain::verification::fraction;
 
 /// The snapshot as indented JSON: people read it with curl.
 pub(super) fn encode(status: &Status) -> Result<Vec<u8>, serde_json::Error> {
@@ -119,6 +120,7 @@ struct PartitionJson<'s> {
     undecided_records: Option<i64>,
     open_transaction: Option<OpenTransactionJson>,
     lag_seconds: Option<f64>,
+    verified_share: Option<f64>,
     verified_offset: Option<i64>,
     last_verified_seconds: Option<f64>,
     records_mirrored: u64,
@@ -295,6 +297,9 @@ impl<'s> PartitionJson<'s> {
                 .as_ref()
                 .map(OpenTransactionJson::from),
             lag_seconds: partition.lag_seconds,
+            verified_share: partition
+                .verified
+                .and_then(|verified| fraction(verified.share)),
             verified_offset: partition.verified.map(|verified| verified.offset),
             last_verified_seconds: partition.verified.map(|verified| verified.seconds),
             records_mirrored: partition.records_mirrored,

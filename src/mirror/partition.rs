@@ -354,7 +354,9 @@ impl Partition {
             lag_records: self.lag_records(),
             undecided_records: logs.undecided(),
             open_transaction: self.life.held_back_by().cloned(),
-            verified: self.verification.status(self.destination_topic_id, now),
+            verified: self
+                .verification
+                .status(self.destination_topic_id, logs, now),
             records_mirrored: self.metrics.records_mirrored.get(),
             lag_seconds: Some(
                 now.saturating_duration_since(self.up_to_date.at())
@@ -387,11 +389,13 @@ impl Verification {
     pub(super) fn status(
         &self,
         destination_topic_id: TopicId,
+        logs: &Logs,
         now: Instant,
     ) -> Option<VerifiedStatus> {
         let (offset, at) = (self.verified.end_offset()?, self.equal_at?);
         (self.topic_id == destination_topic_id).then(|| VerifiedStatus {
             offset,
+            share: logs.common().map_or(0, |log| self.verified.share(&log)),
             seconds: now.saturating_duration_since(at).as_secs_f64(),
         })
     }

@@ -182,6 +182,7 @@ fn live(one: &PartitionStatus, state_epoch: i32, sidecar: &Arc<str>) -> Describe
         next_retry_ms: millis(one.next_retry_seconds),
         sidecar: Some(Arc::clone(sidecar)),
         state_epoch,
+        verified_share: one.verified.map_or(-1, |verified| verified.share),
         verified_offset: one.verified.map_or(-1, |verified| verified.offset),
         last_verified_ms: millis(one.verified.map(|verified| verified.seconds)),
     }

@@ -145,7 +145,8 @@ async fn an_aborted_transaction_of_the_old_source_is_no_difference() {
     produce(b, &topic, 0, &records(2, 5)).await;
     let mut back = Daemon::start(&verified(&file(b, a, &topic, "")));
     back.wait_until("all offsets are verified", |status| {
-        partition(status, &topic, 0).is_some_and(|found| found["verified_offset"] == 18)
+        partition(status, &topic, 0)
+            .is_some_and(|found| found["verified_offset"] == 18 && found["verified_share"] == 1.0)
     })
     .await;
     assert_eq!(back.log_lines_with(&["differs"]), [""; 0]);

@@ -7,6 +7,7 @@ use serde::Serialize;
 
 use super::list::Summary;
 use super::show::{Row, time, wanted};
+use crate::domain::verification::fraction;
 use crate::wire::mirror_rpc::DescribedMirrorJob;
 
 #[derive(Serialize)]
@@ -27,6 +28,7 @@ struct PartitionJson<'g> {
     next_retry_seconds: Option<f64>,
     sidecar: Option<&'g str>,
     state_epoch: Option<i32>,
+    verified_share: Option<f64>,
     verified_offset: Option<i64>,
     last_verified_seconds: Option<f64>,
     desired_state: Option<&'static str>,
@@ -93,6 +95,7 @@ pub(super) fn partitions(rows: &[Row<'_>]) -> Result<Vec<u8>, serde_json::Error>
             next_retry_seconds: time(partition.next_retry_ms).map(|time| time.as_secs_f64()),
             sidecar: partition.sidecar.as_deref(),
             state_epoch: known(partition.state_epoch),
+            verified_share: fraction(partition.verified_share),
             verified_offset: known(partition.verified_offset),
             last_verified_seconds: time(partition.last_verified_ms).map(|time| time.as_secs_f64()),
             desired_state: wanted(row.topic.desired_state),

@@ -144,7 +144,7 @@ fn partitions(rows: &[Row<'_>]) -> String {
     out
 }
 
-/// The copy is equal up to this offset, with the age of the comparison.
+/// The share of the offsets that were found equal, the end of the newest sample, and its age.
 fn verified(partition: &DescribedMirrorPartition) -> String {
     let ago = time(partition.last_verified_ms).map(|time| Duration::from_secs(time.as_secs()));
     match (offset(partition.verified_offset), ago) {
@@ -152,7 +152,12 @@ fn verified(partition: &DescribedMirrorPartition) -> String {
             let ago = humantime::format_duration(ago).to_string();
             // "1h 12m 7s" becomes "1h 12m".
             let coarse: Vec<&str> = ago.split(' ').take(2).collect();
-            format!("{offset} ({} ago)", coarse.join(" "))
+            let share = match partition.verified_share {
+                ..0 => String::new(),
+                0 => "<0.01% below ".to_owned(),
+                share => format!("{}% below ", f64::from(share) / 100.0),
+            };
+            format!("{share}{offset} ({} ago)", coarse.join(" "))
         }
         _ => "-".to_owned(),
     }

@@ -87,8 +87,8 @@ function mirrorSection(mirror, status, partitions, history, choices, now) {
         "li",
         {},
         compared.length
-          ? `copies compared and equal: ${plural(compared.length, "partition")} so far, the oldest ${ago(oldest)}`
-          : "copies compared and equal: none yet",
+          ? `samples compared and equal: ${plural(compared.length, "partition")} so far, the oldest ${ago(oldest)}`
+          : "samples compared and equal: none yet",
       ),
       tasks,
     ),

@@ -180,9 +180,13 @@ function reasonInWords(one) {
   return parts.filter(Boolean).join("; ");
 }
 
-/** Up to which offset the copy was compared and is equal. */
-const verifiedInWords = (one) =>
-  isKnown(one.verified_offset) ? `to offset ${one.verified_offset} (${ago(one.last_verified_seconds)})` : "-";
+/** The share of the offsets that were found equal, and the end of the newest sample. */
+function verifiedInWords(one) {
+  if (!isKnown(one.verified_offset)) return "-";
+  const percent = one.verified_share ? Math.round(one.verified_share * 10000) / 100 : "<0.01";
+  const share = isKnown(one.verified_share) ? `${percent}%` : "samples";
+  return `${share} below offset ${one.verified_offset} (${ago(one.last_verified_seconds)})`;
+}
 
 /** The reason of the partition names the producer and the command that aborts it. */
 const transactionInWords = (open, now) =>

@@ -220,6 +220,8 @@ wire_struct! {
         1006 => verified_offset: i64 [0..] = -1,
         /// Ours: milliseconds since that comparison, or -1.
         1007 => last_verified_ms: i64 [0..] = -1,
+        /// Ours: how many of 10,000 offsets in both logs were found equal, or -1.
+        1008 => verified_share: i16 [0..] = -1,
     }
 }
 
