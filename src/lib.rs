@@ -64,10 +64,11 @@
 //! |---|---|---|
 //! | `main` | command line, logging, exit code | everything |
 //! | [`app`] | builds, starts and stops the parts | everything below |
-//! | [`cli`] | the commands, one file or directory for each; `survey` reads both clusters for `check` and `plan` | [`config`], [`coordinator`] (reads the state topic), [`domain`], [`kafka`], [`security`], [`takeover`], [`verify`], [`wire`] |
+//! | [`cli`] | the commands, one file or directory for each; `survey` reads both clusters for `check` and `plan` | [`config`], [`coordinator`] (reads the state topic), [`domain`], [`kafka`], `removal`, [`security`], [`takeover`], [`verify`], [`wire`] |
 //! | [`http`] | metrics, health, status, the status page; changes nothing | [`config`], [`domain`], [`metrics`], [`mirror`], [`security`], [`wire`] |
 //! | [`mirror`] | the data path of one mirror | [`config`], [`coordinator`], [`domain`], [`kafka`], [`metrics`], [`verify`], [`wire`] |
-//! | [`sync`] | topics, partitions, configs, groups, ACLs, quotas | [`config`], [`coordinator`], [`domain`], [`kafka`], [`metrics`], [`rescue`], [`takeover`], [`verify`], [`wire`] |
+//! | [`sync`] | topics, partitions, configs, groups, ACLs, quotas | [`config`], [`coordinator`], [`domain`], [`kafka`], [`metrics`], `removal`, [`rescue`], [`takeover`], [`verify`], [`wire`] |
+//! | `removal` | which records `on_divergence` would remove, and whether every later step is allowed; changes nothing | [`config`], [`domain`], [`kafka`], [`rescue`], [`takeover`], [`verify`], [`wire`] |
 //! | [`rescue`] | saves the records that only the destination has, before their log is deleted | [`domain`], [`kafka`], [`wire`] |
 //! | [`coordinator`] | the state topic: who decides, and what it says | [`config`], [`domain`], [`kafka`], [`metrics`], [`wire`] |
 //! | [`server`] | the listener for other processes and operators | [`config`], [`coordinator`], [`domain`], [`metrics`], [`security`], [`wire`] |
@@ -192,6 +193,7 @@ pub mod http;
 pub mod kafka;
 pub mod metrics;
 pub mod mirror;
+pub(crate) mod removal;
 pub mod rescue;
 pub mod security;
 pub mod server;

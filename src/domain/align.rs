@@ -90,7 +90,7 @@ pub enum AlignFailure {
     /// The destination has records of another program, and the source no longer has these offsets.
     #[error(
         "the source starts at offset {source_start}, and the destination ends at {destination_end} with records of another origin, which \
-         cannot be compared; delete the destination topic if nobody needs its records, then run truemirror recover, or exclude the topic"
+         cannot be compared; exclude the topic, or first save its records, then delete the destination topic and run truemirror recover"
     )]
     NothingInCommon {
         /// First offset of the source.
@@ -167,8 +167,8 @@ pub enum AlignFailure {
     },
     /// In a compacted topic, more keys differ than the comparison can remember.
     #[error(
-        "source and destination cannot be compared: too many keys of this compacted topic exist on one side only; delete the destination \
-         topic if nobody needs its records, then run truemirror recover, or exclude the topic"
+        "source and destination cannot be compared: too many keys of this compacted topic exist on one side only; exclude the topic, or \
+         first save its records, then delete the destination topic and run truemirror recover"
     )]
     TooManyKeys,
     /// Another producer wrote equal records above ours.

@@ -16,6 +16,7 @@ pub(crate) type Operation = (&'static str, u32);
 
 pub(crate) const READ: Operation = ("Read", 3);
 pub(crate) const WRITE: Operation = ("Write", 4);
+pub(crate) const CREATE: Operation = ("Create", 5);
 pub(crate) const DELETE: Operation = ("Delete", 6);
 pub(crate) const ALTER: Operation = ("Alter", 7);
 pub(crate) const DESCRIBE: Operation = ("Describe", 8);

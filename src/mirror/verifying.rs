@@ -202,7 +202,7 @@ impl Mirror {
         let side = |words: Option<String>| words.unwrap_or_else(|| "unknown".to_owned());
         let reason = format!(
             "the copy is not equal to the source at offset {offset}: {}; source: {}; destination: {}; to mirror the topic again, \
-             delete the destination topic, then run truemirror recover",
+             first save the records that only the destination has, then delete the destination topic and run truemirror recover",
             difference.reason,
             side(difference.source),
             side(difference.destination),

@@ -131,8 +131,8 @@ pub struct RescueParts {
 pub struct Rescue {
     parts: RescueParts,
     sides: Sides,
-    /// Connections of its own: the background refresh of a mirror forgets topics that are not mirrored.
-    writing: Cluster,
+    /// Connections of its own: the background refresh of a mirror forgets topics that are not mirrored. `None` if records are only counted.
+    writing: Option<Cluster>,
     /// The id of the rescue topic, once it exists.
     created: OnceCell<TopicId>,
 }
@@ -146,6 +146,14 @@ impl Rescue {
         let writing = parts.destination.anew()?;
         writing.set_topics([Arc::clone(&parts.rescue_topic)]);
         Ok(Self {
+            writing: Some(writing),
+            ..Self::counting(parts)
+        })
+    }
+
+    /// A rescue that counts its records and writes nothing.
+    pub(crate) fn counting(parts: RescueParts) -> Self {
+        Self {
             sides: Sides {
                 source: parts.source.clone(),
                 destination: parts.destination.clone(),
@@ -153,10 +161,10 @@ impl Rescue {
                 destination_topic_id: parts.destination_topic_id,
                 request_timeout: parts.request_timeout,
             },
-            writing,
+            writing: None,
             created: OnceCell::new(),
             parts,
-        })
+        }
     }
 
     /// Saves all partitions, each from its offset in `differs_at`, or from its log start if it has none there. Goes over the ends of
@@ -197,7 +205,9 @@ impl Rescue {
 
     /// Closes the connections to the rescue topic.
     pub async fn close(&self) {
-        self.writing.close().await;
+        if let Some(writing) = &self.writing {
+            writing.close().await;
+        }
     }
 
     /// Saves the records of one partition from the offset `from` on, to the end of its log. Leaves out records that the source has at the
@@ -264,12 +274,18 @@ impl Rescue {
         ends: &Ends,
         records: Vec<Record>,
     ) -> Result<(), RescueError> {
+        let Some(writing) = &self.writing else {
+            return Ok(());
+        };
         let writer = match writer {
             Some(writer) => writer,
             None => {
-                let topic_id = *self.created.get_or_try_init(|| self.create()).await?;
+                let topic_id = *self
+                    .created
+                    .get_or_try_init(|| self.create(writing))
+                    .await?;
                 let writer = writer.insert(Writer::new(
-                    self.writing.clone(),
+                    writing.clone(),
                     TopicPartition {
                         topic: Arc::clone(&self.parts.rescue_topic),
                         partition: partition.partition,
@@ -289,9 +305,9 @@ impl Rescue {
     }
 
     /// Creates the rescue topic, unless an earlier process has done so.
-    async fn create(&self) -> Result<TopicId, RescueError> {
+    async fn create(&self, writing: &Cluster) -> Result<TopicId, RescueError> {
         let name = &self.parts.rescue_topic;
-        let connection = self.writing.controller().await?;
+        let connection = writing.controller().await?;
         let (parts, timeout) = (&self.parts, self.parts.request_timeout);
         let shape = (parts.partitions, parts.replication_factor);
         let created =
@@ -302,8 +318,7 @@ impl Rescue {
             Err(error) if error.code() == Some(ErrorCode::TOPIC_ALREADY_EXISTS) => {}
             Err(error) => return Err(error.into()),
         }
-        let metadata = self
-            .writing
+        let metadata = writing
             .refresh(Topics::Named(vec![Arc::clone(name)]))
             .await?;
         Ok(metadata.topic_id(name))

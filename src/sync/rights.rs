@@ -8,3 +8,8 @@ pub(super) fn grant(side: Side, operation: &str, resource: &str) -> String {
         "grant it at the {side}: kafka-acls.sh --add --allow-principal User:<truemirror's> --operation {operation} {resource}"
     )
 }
+
+/// The same for several operations.
+pub(super) fn grant_all(side: Side, operations: &[&str], resource: &[&str]) -> String {
+    grant(side, &operations.join(" --operation "), &resource.join(" "))
+}

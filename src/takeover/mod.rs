@@ -91,6 +91,15 @@ impl Takeover {
         }
     }
 
+    /// The same takeovers through other connections to the cluster. Does not wait for the turn of this one, so it is only for checks.
+    pub(crate) fn of(&self, cluster: Cluster) -> Self {
+        Self {
+            cluster,
+            turn: Arc::default(),
+            ..self.clone()
+        }
+    }
+
     fn id(&self) -> BrokerId {
         BrokerId(self.config.broker_id)
     }

@@ -17,6 +17,7 @@ mod step_error;
 mod tests;
 mod topic;
 mod truncate;
+mod verdicts;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt;

@@ -6,26 +6,24 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
-use tracing::{error, info, warn};
+use tracing::{info, warn};
 
 use super::rescue::{Which, save_records};
 use super::stage::{LOOKS, Ready, Stage, at_destination, at_source, count, wait_for_leaders};
 use super::step::create;
 use super::step_error::{StepError, refused, unavailable};
-use super::truncate::{Differing, Obstacle, REMOVED};
+use super::truncate::{Obstacle, REMOVED, check_later_steps};
 use super::{Keeper, RETRIES, Work};
 use crate::domain::align::Shared;
 use crate::domain::desired::TopicGate;
-use crate::domain::error_chain::chain;
-use crate::domain::recreate::{Next, OnDivergence, Scene, divergence, next};
-use crate::domain::shard::PartitionWrite;
-use crate::domain::state::{DesiredState, PartitionState};
-use crate::domain::state_log::{Divergence, MirrorPartition, PartitionValue, TopicValue};
-use crate::domain::types::{LeaderEpoch, TopicId, TopicPartition};
+use crate::domain::recreate::{Next, OnDivergence, Repair, Scene, divergence, next};
+use crate::domain::state::DesiredState;
+use crate::domain::state_log::{MirrorPartition, PartitionValue, TopicValue};
+use crate::domain::types::TopicId;
 use crate::kafka::admin::delete_topic;
-use crate::kafka::cluster::{Lane, Side, TopicMetadata};
-use crate::kafka::offsets::{OffsetKind, list_offsets};
+use crate::kafka::cluster::Side;
 use crate::kafka::random::random;
+use crate::removal::{Extent, Settings, Subject, Verdict};
 use crate::wire::error_code::ErrorCode;
 
 /// After all owners have stopped, late requests may still arrive for so long, from a dead process or a lost connection.
@@ -37,135 +35,228 @@ const GONE_DEADLINE: Duration = Duration::from_secs(15);
 /// Most acts in one step. One recreation takes four.
 const ACTS: usize = 10;
 
-/// Does the next acts of a recreation. Returns the new topic once it exists, and `None` if there is nothing to do now.
+/// How an act on the old topic has ended.
+enum Acted {
+    /// The next act follows.
+    GoOn,
+    /// The topic stays. Its partitions begin anew with this reason.
+    Kept(&'static str),
+}
+
+/// Does the next acts of a recreation. Returns the new topic once it exists, and `None` if there is nothing to do now. An error is also
+/// written into the reasons of the topic's partitions.
 pub(super) async fn recreate(
     stage: &Stage,
     topic: &Arc<str>,
     source_topic_id: TopicId,
     shared: Vec<Shared>,
 ) -> Result<Option<Ready>, StepError> {
+    let outcome = act(stage, topic, source_topic_id, &shared).await;
+    // A former coordinator must not write over the reasons of its successor.
+    if let Err(error) = &outcome
+        && remembered(stage, topic).await.is_ok()
+    {
+        stage.show_obstacle(topic, Some(error.words())).await.ok();
+    }
+    outcome
+}
+
+async fn act(
+    stage: &Stage,
+    topic: &Arc<str>,
+    source_topic_id: TopicId,
+    shared: &[Shared],
+) -> Result<Option<Ready>, StepError> {
+    let mark = |topic_id, recreating| mark(stage, topic, (source_topic_id, topic_id), recreating);
+    let settings = Settings {
+        mirror: Arc::clone(&stage.mirror),
+        on_divergence: stage.on_divergence,
+        rescue: stage.rescue,
+        replication_factor: stage.replication_factor,
+        prefix_limit: stage.prefix_limit,
+        config_exclude: stage.config_exclude.clone(),
+        request_timeout: stage.request_timeout,
+    };
     for _ in 0..ACTS {
         let remembered = remembered(stage, topic).await?;
-        let partitions = states(stage, topic).await?;
+        let partitions = stage.partition_states(topic).await?;
         let there = at_destination(stage, topic).await?;
-        let scene = Scene {
+        let step = next(&Scene {
             policy: stage.on_divergence,
             desired: remembered.desired,
             marked: remembered.recreating,
             there: there.as_ref().map(|there| there.topic_id),
             partitions: &partitions,
-        };
-        let known = |destination_topic_id, listed: &TopicMetadata| Differing {
-            source_topic_id,
-            destination_topic_id,
-            partitions: count(listed),
-            shared: shared.clone(),
-        };
-        let mark =
-            |topic_id, recreating| mark(stage, topic, (source_topic_id, topic_id), recreating);
-        match next(&scene) {
-            Next::Nothing => return Ok(None),
-            Next::Begin {
-                topic_id,
-                partition,
-                offset,
-            } => {
-                let source = at_source(stage, topic, source_topic_id).await?;
-                let reason = reason_of(&partitions, partition);
-                let truncates = stage.on_divergence == OnDivergence::Truncate;
-                let obstacle = if truncates {
-                    let known = known(topic_id, &source);
-                    lasting(stage.foresee_truncation(topic, &known, partition).await)?
-                } else {
-                    hindrance(stage, topic, &source).await?
-                };
-                if let Some(reason) = obstacle {
-                    give_up(stage, topic, &partitions, topic_id, &reason).await?;
-                    return Ok(None);
-                }
-                if truncates {
-                    warn!(
-                        mirror = %stage.mirror, %topic, partition, offset, %reason,
-                        "destination topic differs from its source: truemirror removes the records that only the destination has"
-                    );
-                } else {
-                    warn!(
-                        mirror = %stage.mirror, %topic, partition, offset, %reason, deleted_topic_id = %topic_id,
-                        deleted_partitions = there.as_ref().map_or(0, count),
-                        "destination topic differs from its source: truemirror deletes it with all of its partitions, and copies the \
-                         topic again from the beginning"
-                    );
-                }
-                mark(topic_id, true).await?;
-            }
+        });
+        match step {
+            Next::Nothing => return stage.show_obstacle(topic, None).await.map(|()| None),
             Next::Withdraw { topic_id } => {
                 mark(topic_id, false).await?;
                 info!(
                     mirror = %stage.mirror, %topic, %topic_id,
                     "destination topic is kept: the topic was paused or stopped, or on_divergence was changed"
                 );
-            }
-            Next::Delete { topic_id } => {
-                sleep(DRAIN).await;
-                let source = at_source(stage, topic, source_topic_id).await?;
-                if let Some(reason) = hindrance(stage, topic, &source).await? {
-                    give_up(stage, topic, &partitions, topic_id, &reason).await?;
-                    mark(topic_id, false).await?;
-                    return Ok(None);
-                }
-                let mut as_of = remembered;
-                if let Some(there) = there.filter(|_| stage.rescue) {
-                    let own = stage.own_offsets(topic, &known(topic_id, &there)).await?;
-                    let which = Which::Topic(&own);
-                    save_records(stage, topic, source_topic_id, &there, &as_of, which).await?;
-                    let now = self::remembered(stage, topic).await?;
-                    // Saving can take long. An operator may have paused or stopped the topic meanwhile.
-                    if (now.desired, now.recreating) != (as_of.desired, as_of.recreating) {
-                        continue;
-                    }
-                    as_of = now;
-                }
-                delete(stage, topic, topic_id, &as_of).await?;
-            }
-            Next::Truncate { topic_id } => {
-                sleep(DRAIN).await;
-                let source = at_source(stage, topic, source_topic_id).await?;
-                let known = known(topic_id, &source);
-                let obstacle = lasting(Box::pin(stage.truncate(topic, &known)).await)?;
-                if obstacle.is_none() {
-                    let (mirror, name) = (Arc::clone(&stage.mirror), Arc::clone(topic));
-                    let closed = stage.states.close_rescue(mirror, name).await;
-                    closed.map_err(unavailable)?;
-                    begin_anew(stage, topic, &partitions, topic_id).await?;
-                }
-                mark(topic_id, false).await?;
-                // Under the mark, the owners would replace the reason and begin again.
-                if let Some(reason) = obstacle {
-                    give_up(stage, topic, &partitions, topic_id, &reason).await?;
-                }
-                return Ok(None);
+                continue;
             }
             Next::Create => {
                 let source = at_source(stage, topic, source_topic_id).await?;
                 create(stage, topic, count(&source), source_topic_id, false).await?;
                 wait_for_leaders(stage, topic, count(&source)).await?;
+                continue;
             }
             Next::Take { topic_id } => {
                 let found = wait_for_leaders(stage, topic, 1).await?;
-                if found.topic_id == topic_id {
-                    mark(topic_id, false).await?;
-                    info!(mirror = %stage.mirror, %topic, %topic_id, "destination topic recreated");
-                    return Ok(Some(Ready {
-                        destination_topic_id: topic_id,
-                        partitions: count(&found),
-                    }));
+                if found.topic_id != topic_id {
+                    continue;
                 }
+                mark(topic_id, false).await?;
+                info!(mirror = %stage.mirror, %topic, %topic_id, "destination topic recreated");
+                return Ok(Some(Ready {
+                    destination_topic_id: topic_id,
+                    partitions: count(&found),
+                }));
             }
+            Next::Begin { .. } => {}
+            Next::Delete { .. } | Next::Truncate { .. } => sleep(DRAIN).await,
         }
+        let Some(there) = there else { continue };
+        let subject = Subject {
+            settings: &settings,
+            source: &stage.source,
+            destination: &stage.destination,
+            name: topic,
+            at_source: &at_source(stage, topic, source_topic_id).await?,
+            at_destination: &there,
+            states: &partitions,
+            shared,
+            restored_configs: &remembered.restored_configs,
+        };
+        let acted = match step {
+            Next::Begin { .. } => Box::pin(begin(stage, &subject)).await,
+            Next::Truncate { .. } => Box::pin(stage.truncate(&subject))
+                .await
+                .map(|()| Acted::Kept(REMOVED)),
+            _ => Box::pin(save_and_delete(stage, &subject, &remembered)).await,
+        };
+        let (topic_id, is_marked) = (there.topic_id, remembered.recreating.is_some());
+        // The act can have taken long. Only the coordinator writes its result.
+        self::remembered(stage, topic).await?;
+        match acted {
+            Ok(Acted::GoOn) => continue,
+            Ok(Acted::Kept(reason)) => {
+                stage.begin_anew(topic, topic_id, reason).await?;
+                // Owners begin anew when the record of the topic has its id and no mark.
+                mark(topic_id, false).await?;
+            }
+            Err(Obstacle::Lasting(obstacle)) => {
+                // Under the mark, the owners would replace the reason and begin again.
+                if is_marked {
+                    mark(topic_id, false).await?;
+                }
+                stage.give_up(topic, topic_id, &obstacle).await?;
+            }
+            Err(Obstacle::Passing(error)) => return Err(error),
+        }
+        return Ok(None);
     }
     Err(StepError::Waiting(
         "the destination topic keeps changing while truemirror recreates it".into(),
     ))
+}
+
+/// Compares both logs of these partitions again. A recorded difference can be old, or come from a process that was frozen between two reads.
+async fn differs(subject: &Subject<'_>, partitions: Vec<i32>) -> Result<bool, StepError> {
+    match subject.compare(partitions).await {
+        Verdict::Differs(_) => Ok(true),
+        Verdict::Unknown(words) => Err(StepError::Waiting(format!(
+            "cannot compare both logs again: {words}"
+        ))),
+        Verdict::Same | Verdict::BehindStop(_) | Verdict::Fails(_) => Ok(false),
+    }
+}
+
+fn kept_equal(subject: &Subject<'_>) -> Acted {
+    info!(
+        mirror = %subject.settings.mirror, topic = %subject.name,
+        "destination topic is kept: a second comparison does not find the recorded difference"
+    );
+    Acted::Kept(
+        "a second comparison has found no difference: truemirror keeps the destination topic and goes on",
+    )
+}
+
+/// Marks the topic if it still differs, and if its repair can be completed. Until then its other partitions go on.
+async fn begin(stage: &Stage, subject: &Subject<'_>) -> Result<Acted, Obstacle> {
+    let (topic, topic_id) = (subject.name, subject.at_destination.topic_id);
+    let mut confirmed = None;
+    for (index, value) in subject.states {
+        if let Some(found) = divergence(value).filter(|found| found.differs_in(topic_id))
+            && differs(subject, vec![*index]).await?
+        {
+            confirmed = Some((*index, found.offset, value));
+            break;
+        }
+    }
+    let Some((partition, offset, value)) = confirmed else {
+        return Ok(kept_equal(subject));
+    };
+    let reason = stage.reason(topic, value, Repair::Unhindered);
+    if stage.on_divergence == OnDivergence::Truncate {
+        stage.foresee_truncation(subject, partition).await?;
+        warn!(
+            mirror = %stage.mirror, %topic, partition, offset, %reason,
+            "destination topic differs from its source: truemirror removes the records that only the destination has"
+        );
+    } else {
+        check_later_steps(subject, Extent::Topic).await?;
+        warn!(
+            mirror = %stage.mirror, %topic, partition, offset, %reason, deleted_topic_id = %topic_id,
+            deleted_partitions = count(subject.at_destination),
+            "destination topic differs from its source: truemirror deletes it with all of its partitions, and copies the topic again \
+             from the beginning"
+        );
+    }
+    mark(stage, topic, (subject.at_source.topic_id, topic_id), true).await?;
+    stage.show_obstacle(topic, None).await?;
+    Ok(Acted::GoOn)
+}
+
+/// Saves the records that only the destination has, reads all facts again, and deletes the topic.
+async fn save_and_delete(
+    stage: &Stage,
+    subject: &Subject<'_>,
+    marked: &TopicValue,
+) -> Result<Acted, Obstacle> {
+    let (topic, there) = (subject.name, subject.at_destination);
+    let source_topic_id = subject.at_source.topic_id;
+    let mut saved_ends = None;
+    if stage.rescue {
+        saved_ends = Some(subject.ends(Side::Destination).await?);
+        let own = subject.own_offsets().await?;
+        save_records(
+            stage,
+            topic,
+            source_topic_id,
+            there,
+            marked,
+            Which::Topic(&own),
+        )
+        .await?;
+    }
+    at_source(stage, topic, source_topic_id).await?;
+    // An operator's `recover` removes the recorded differences, so all partitions count.
+    if !differs(subject, subject.common_partitions().collect()).await? {
+        return Ok(kept_equal(subject));
+    }
+    check_later_steps(subject, Extent::Topic).await?;
+    // The next act saves the records that a producer has written meanwhile.
+    if let Some(saved) = saved_ends
+        && saved != subject.ends(Side::Destination).await?
+    {
+        return Ok(Acted::GoOn);
+    }
+    delete(stage, topic, there.topic_id).await?;
+    Ok(Acted::GoOn)
 }
 
 /// What the state topic says of the topic. Only the mirror's coordinator gets an answer, so the answer is also the right to act.
@@ -187,152 +278,12 @@ async fn mark(
     marked.map(|_| ()).map_err(unavailable)
 }
 
-/// The states of the topic's partitions, as their coordinators know them. Leaves out partitions without a state.
-async fn states(stage: &Stage, topic: &Arc<str>) -> Result<Vec<(i32, PartitionValue)>, StepError> {
-    let known = stage.states.model().partitions_of(&stage.mirror);
-    let keys: Vec<MirrorPartition> = known
-        .into_keys()
-        .filter(|key| key.partition.topic == *topic)
-        .collect();
-    let answers = stage.states.read(&stage.mirror, keys.clone()).await;
-    let mut found = Vec::with_capacity(keys.len());
-    for (key, answer) in keys.into_iter().zip(answers) {
-        let (value, _) = answer.map_err(unavailable)?;
-        found.extend(value.map(|value| (key.partition.partition, value)));
-    }
-    Ok(found)
-}
-
-/// Why the topic could not be copied from the beginning; `None` if it could.
-async fn hindrance(
-    stage: &Stage,
-    topic: &Arc<str>,
-    source: &TopicMetadata,
-) -> Result<Option<String>, StepError> {
-    for (index, partition) in &source.partitions {
-        let led = partition.leader.ok_or_else(|| {
-            stage.source.request_refresh();
-            StepError::Waiting(format!("partition {index} has no leader at the source"))
-        })?;
-        let connection = stage.source.broker(led, Lane::Control).await?;
-        let asked = TopicPartition {
-            topic: Arc::clone(topic),
-            partition: *index,
-        };
-        let asked = [(asked, LeaderEpoch::NONE)];
-        let timeout = stage.request_timeout;
-        let answers = list_offsets(&connection, OffsetKind::LogStart, &asked, timeout).await?;
-        for (_, answer) in answers {
-            let start = answer.map_err(|fault| StepError::Waiting(chain(&fault).to_string()))?;
-            if start.offset > stage.prefix_limit {
-                return Ok(Some(format!(
-                    "partition {index} of the source starts at offset {}, and mirror.fill.prefix_limit allows {} to be filled in front \
-                     of it; nothing was deleted",
-                    start.offset, stage.prefix_limit
-                )));
-            }
-        }
-    }
-    Ok(None)
-}
-
-fn reason_of(partitions: &[(i32, PartitionValue)], partition: i32) -> Arc<str> {
-    let found = partitions.iter().find(|(index, _)| *index == partition);
-    let words = found.and_then(|(_, value)| value.error_message.clone());
-    words.unwrap_or_else(|| "".into())
-}
-
-/// The reason to leave the topic as it is; `None` if there is none. An error that may pass stays an error.
-fn lasting(outcome: Result<(), Obstacle>) -> Result<Option<String>, StepError> {
-    match outcome {
-        Ok(()) => Ok(None),
-        Err(Obstacle::Lasting(reason)) => Ok(Some(reason)),
-        Err(Obstacle::Passing(error)) => Err(error),
-    }
-}
-
-/// The partitions that differ themselves, in the topic with this id.
-fn differing(
-    partitions: &[(i32, PartitionValue)],
-    topic_id: TopicId,
-) -> impl Iterator<Item = &(i32, PartitionValue)> {
-    partitions
-        .iter()
-        .filter(move |(_, value)| divergence(value).is_some_and(|found| found.differs_in(topic_id)))
-}
-
-/// Records that the partitions do not differ any more. Their owners compare both logs again when the mark is gone.
-async fn begin_anew(
-    stage: &Stage,
-    topic: &Arc<str>,
-    partitions: &[(i32, PartitionValue)],
-    topic_id: TopicId,
-) -> Result<(), StepError> {
-    let writes = differing(partitions, topic_id).map(|(index, value)| {
-        let write = PartitionWrite {
-            state: Some(PartitionState::Failed),
-            expected_state_epoch: Some(value.state_epoch),
-            error_message: Some(REMOVED.into()),
-            divergence: Some(Divergence {
-                destination_topic_id: topic_id,
-                offset: -1,
-            }),
-            retry_attempt: Some(-1),
-            ..PartitionWrite::default()
-        };
-        (MirrorPartition::new(&stage.mirror, topic, *index), write)
-    });
-    let answers = stage.states.write(&stage.mirror, writes.collect()).await;
-    // If a write is refused, the partition has a new state. The next check sees it.
-    answers
-        .into_iter()
-        .find_map(Result::err)
-        .map_or(Ok(()), |reason| Err(unavailable(reason)))
-}
-
-/// Keeps the topic as it is. The partitions that differ become FAILED for good, with the reason.
-async fn give_up(
-    stage: &Stage,
-    topic: &Arc<str>,
-    partitions: &[(i32, PartitionValue)],
-    topic_id: TopicId,
-    reason: &str,
-) -> Result<(), StepError> {
-    let writes = differing(partitions, topic_id).map(|(index, value)| {
-        let key = MirrorPartition::new(&stage.mirror, topic, *index);
-        let words = value.error_message.as_deref().unwrap_or_default();
-        let write = PartitionWrite {
-            state: Some(PartitionState::Failed),
-            expected_state_epoch: Some(value.state_epoch),
-            error_message: Some(format!("{words}, which cannot be done: {reason}").into()),
-            retry_attempt: Some(-1),
-            ..PartitionWrite::default()
-        };
-        (key, write)
-    });
-    let answers = stage.states.write(&stage.mirror, writes.collect()).await;
-    // If a write is refused, the partition has a new state. The next check sees it.
-    if let Some(reason) = answers.into_iter().find_map(Result::err) {
-        return Err(unavailable(reason));
-    }
-    let repair = match stage.on_divergence {
-        OnDivergence::Truncate => "truncated",
-        OnDivergence::Fail | OnDivergence::Recreate => "recreated",
-    };
-    error!(mirror = %stage.mirror, %topic, %reason, "destination topic differs from its source and cannot be {repair}");
-    Ok(())
-}
-
-/// Deletes the topic with this id, unless its record in the state topic has changed. Waits until the destination does not show it any
-/// more.
-async fn delete(
-    stage: &Stage,
-    topic: &Arc<str>,
-    topic_id: TopicId,
-    as_of: &TopicValue,
-) -> Result<(), StepError> {
+/// Deletes the topic with this id, if the state topic still asks for that and this process still has its lease. Waits until the destination
+/// does not show the topic any more.
+async fn delete(stage: &Stage, topic: &Arc<str>, topic_id: TopicId) -> Result<(), StepError> {
     let connection = stage.destination.controller().await?;
-    if remembered(stage, topic).await? != *as_of {
+    let now = remembered(stage, topic).await?;
+    if (now.desired, now.recreating) != (DesiredState::Mirroring, Some(topic_id)) {
         return Ok(());
     }
     match delete_topic(&connection, topic, topic_id, stage.request_timeout).await {
@@ -408,11 +359,20 @@ impl Keeper {
             .filter(|(key, value)| {
                 let topic = self.topics.get(&key.partition.topic);
                 let topic_id = topic.map(|topic| topic.entry.destination_topic_id);
-                self.stage.on_divergence != OnDivergence::Fail
-                    && topic_id.is_some_and(|id| {
-                        divergence(value).is_some_and(|found| found.differs_in(id))
-                    })
-                    && self.desired(&key.partition.topic) == DesiredState::Mirroring
+                let name = &key.partition.topic;
+                let differs = topic_id.is_some_and(|id| {
+                    !id.is_zero() && divergence(value).is_some_and(|found| found.differs_in(id))
+                });
+                let is_wanted = || {
+                    self.stage.on_divergence != OnDivergence::Fail
+                        && self.desired(name) == DesiredState::Mirroring
+                };
+                // The reason can have the remedy of an earlier policy, or the obstacle of a repair that nobody wants any more.
+                let is_outdated = || {
+                    value.error_message.as_deref()
+                        != Some(&self.stage.reason(name, value, Repair::Unhindered))
+                };
+                differs && (is_wanted() || is_outdated())
             })
             .map(|(key, _)| Arc::clone(&key.partition.topic));
         let names: BTreeSet<Arc<str>> = marked.chain(differing).collect();
@@ -438,7 +398,7 @@ impl Keeper {
             Err(error) => {
                 self.look_at_stopped = Some(Instant::now() + RETRIES.cap);
                 match error {
-                    // The states of the partitions say already why they stand still.
+                    // The reasons of the partitions have the obstacle.
                     StepError::Refused(reason) => self.complain(name, &reason, false),
                     error => self.step_failed(name, error),
                 }

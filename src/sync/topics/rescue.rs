@@ -1,21 +1,27 @@
 //! Saves the records that only the destination has, before a recreation deletes their topic or a truncation removes them. Must not delete
 //! anything, nor copy records itself: `crate::rescue` does.
 
+use std::future::pending;
 use std::sync::Arc;
+use std::time::Duration;
 
+use tokio::time::sleep;
 use tracing::info;
 
 use super::stage::{Stage, at_destination, count};
 use super::step_error::{StepError, refused, unavailable};
 use crate::domain::append::AppendFailure;
 use crate::domain::error_chain::chain;
-use crate::domain::rescue::rescue_topic;
+use crate::domain::rescue::{rescue_prefix, rescue_topic};
 use crate::domain::state_log::TopicValue;
 use crate::domain::types::TopicId;
 use crate::kafka::cluster::{Side, TopicMetadata};
 use crate::rescue::{Rescue, RescueError, RescueParts};
 use crate::sync::rights::grant;
 use crate::wire::error_code::ErrorCode;
+
+/// A rescue that runs for so long has passed an earlier obstacle.
+const UNDER_WAY: Duration = Duration::from_secs(3);
 
 /// The records to save.
 #[derive(Clone, Copy, Debug)]
@@ -64,9 +70,19 @@ pub(super) async fn save_records(
         request_timeout: stage.request_timeout,
         wall_clock_ms: stage.wall_clock_ms,
     };
-    let in_words = |error| failed(stage, &rescue_topic, error);
+    let in_words = |error| failed(stage, topic, &rescue_topic, error);
     let rescue = Rescue::new(parts).map_err(in_words)?;
-    let saved = save(&rescue, which).await;
+    let goes_on = async {
+        sleep(UNDER_WAY).await;
+        // The end of the step corrects the reasons in any case.
+        stage.show_obstacle(topic, None).await.ok();
+        pending().await
+    };
+    let saved = tokio::select! {
+        biased;
+        saved = save(&rescue, which) => saved,
+        never = goes_on => never,
+    };
     rescue.close().await;
     match saved.map_err(in_words)? {
         // An earlier round of a truncation has saved records.
@@ -106,35 +122,45 @@ async fn remember(
 }
 
 /// Why the topic is not deleted yet, with the remedy.
-fn failed(stage: &Stage, rescue_topic: &str, error: RescueError) -> StepError {
-    const OTHERWISE: &str = "to delete the records instead, set rescue = false in [mirror.policy]";
+fn failed(stage: &Stage, topic: &str, rescue_topic: &str, error: RescueError) -> StepError {
+    const UNSAVED: &str = "the records that only the destination has are not saved yet";
+    let prefix = format!(
+        "--topic {} --resource-pattern-type prefixed",
+        rescue_prefix(topic)
+    );
+    let denied = || {
+        let rights = grant(
+            Side::Destination,
+            "Create --operation Write --operation Read",
+            &prefix,
+        );
+        StepError::Refused(format!(
+            "{UNSAVED}: a right on the rescue topic {rescue_topic} is missing; {rights}"
+        ))
+    };
     match error {
+        RescueError::Create(error)
+            if error.code() == Some(ErrorCode::TOPIC_AUTHORIZATION_FAILED) =>
+        {
+            denied()
+        }
         RescueError::Create(error) => {
             let factor = stage.replication_factor;
             match refused(error, Side::Destination, rescue_topic, "Create", factor) {
-                StepError::Refused(words) => StepError::Refused(format!("{words}; {OTHERWISE}")),
+                StepError::Refused(words) => StepError::Refused(format!("{UNSAVED}: {words}")),
                 passing => passing,
             }
         }
         RescueError::Append {
             source: AppendFailure::Refused { code, .. },
             ..
-        } => {
-            let code = ErrorCode(code);
-            let remedy = match code {
-                ErrorCode::TOPIC_AUTHORIZATION_FAILED => {
-                    let resource = format!("--topic {rescue_topic}");
-                    grant(Side::Destination, "Write", &resource)
-                }
-                _ => "look at the topic's configs".to_owned(),
-            };
-            StepError::Refused(format!(
-                "the destination refuses records in the rescue topic {rescue_topic}: {code}; {remedy}; {OTHERWISE}"
-            ))
-        }
-        error => StepError::Waiting(format!(
-            "records that only the destination has are not saved yet: {}; {OTHERWISE}",
-            chain(&error)
-        )),
+        } => match ErrorCode(code) {
+            ErrorCode::TOPIC_AUTHORIZATION_FAILED => denied(),
+            code => StepError::Refused(format!(
+                "{UNSAVED}: the destination refuses them in the rescue topic {rescue_topic}: {code}; look at its configs, such as \
+                 max.message.bytes"
+            )),
+        },
+        error => StepError::Waiting(format!("{UNSAVED}: {}", chain(&error))),
     }
 }

@@ -331,7 +331,7 @@ fn is_led(topic: &TopicMetadata) -> bool {
 
 fn recreated(side: Side, known: TopicId, found: TopicId) -> String {
     format!(
-        "the topic was deleted and created again on the {side}: topic id changed from {known} to {found}; delete the \
-         destination topic if the new content is wanted there, then truemirror recover"
+        "the topic was deleted and created again on the {side}: topic id changed from {known} to {found}; to copy the \
+         source's topic, first save the records of the destination topic, then delete it and run truemirror recover"
     )
 }

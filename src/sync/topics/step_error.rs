@@ -8,6 +8,7 @@ use crate::kafka::admin::{AdminError, Refusal, passes};
 use crate::kafka::cluster::{ClusterError, Side};
 use crate::kafka::connect::ConnectError;
 use crate::kafka::connection::RequestError;
+use crate::removal::Unknown;
 use crate::sync::acl_error::AclError;
 use crate::sync::jobs::RoundError;
 use crate::sync::rights::grant;
@@ -22,6 +23,20 @@ pub(super) enum StepError {
     Waiting(String),
     /// A cluster refuses, and an operator should read why. The step is retried, because the cluster may allow it later.
     Refused(String),
+}
+
+impl StepError {
+    pub(super) fn words(&self) -> &str {
+        match self {
+            Self::Unreached(words) | Self::Waiting(words) | Self::Refused(words) => words,
+        }
+    }
+}
+
+impl From<Unknown> for StepError {
+    fn from(Unknown(words): Unknown) -> Self {
+        Self::Waiting(words)
+    }
 }
 
 impl From<ConnectError> for StepError {

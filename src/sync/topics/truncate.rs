@@ -8,13 +8,14 @@ use tokio::time::Instant;
 use tracing::{info, warn};
 
 use super::rescue::{Which, save_records};
-use super::stage::{Stage, at_destination};
+use super::stage::Stage;
 use super::step_error::{StepError, unavailable};
-use crate::domain::align::Shared;
 use crate::domain::state::DesiredState;
-use crate::domain::types::{TopicId, TopicPartition};
-use crate::takeover::{Cut, Takeover, Trouble};
-use crate::verify::{BothTopics, Surplus, VerifyOptions};
+use crate::domain::types::TopicId;
+use crate::removal::{self, Extent, Subject, Unknown};
+use crate::sync::rights::grant_all;
+use crate::takeover::{Takeover, Trouble};
+use crate::verify::Surplus;
 
 /// Rounds until no partition has a surplus. The end of a log can have the end of an earlier transaction, which is then removed, too.
 /// The cleaner can also remove records between a comparison and the cut.
@@ -25,27 +26,6 @@ const COMPARISON_HOLDS: Duration = Duration::from_secs(5);
 
 /// The reason of a partition whose end was removed, until both logs are compared again.
 pub(super) const REMOVED: &str = "truemirror has removed the records that only the destination topic had, and compares both logs again";
-
-/// A topic that differs, and what is known of it.
-#[derive(Clone, Debug)]
-pub(super) struct Differing {
-    pub(super) source_topic_id: TopicId,
-    pub(super) destination_topic_id: TopicId,
-    pub(super) partitions: i32,
-    /// By partition: the records that both logs have from an earlier copy.
-    pub(super) shared: Vec<Shared>,
-}
-
-impl Differing {
-    fn cut(&self, partition: TopicPartition, surplus: &Surplus) -> Cut {
-        Cut {
-            partition,
-            topic_id: self.destination_topic_id,
-            from: surplus.from,
-            end: surplus.end,
-        }
-    }
-}
 
 /// Why the topic stays as it is.
 #[derive(Debug)]
@@ -59,6 +39,34 @@ pub(super) enum Obstacle {
 impl From<StepError> for Obstacle {
     fn from(error: StepError) -> Self {
         Self::Passing(error)
+    }
+}
+
+impl From<Unknown> for Obstacle {
+    fn from(unknown: Unknown) -> Self {
+        Self::Passing(unknown.into())
+    }
+}
+
+/// Checks that truemirror may do every step after the removal of these records.
+pub(super) async fn check_later_steps(
+    subject: &Subject<'_>,
+    extent: Extent<'_>,
+) -> Result<(), Obstacle> {
+    let obstacles = Box::pin(subject.obstacles(extent)).await?;
+    let words: Vec<String> = obstacles
+        .iter()
+        .map(|one| one.in_words(grant_all))
+        .collect();
+    if words.is_empty() {
+        Ok(())
+    } else if obstacles
+        .iter()
+        .any(|one| matches!(one, removal::Obstacle::Lasting(_)))
+    {
+        Err(Obstacle::Lasting(words.join("; ")))
+    } else {
+        Err(StepError::Refused(words.join("; ")).into())
     }
 }
 
@@ -78,77 +86,31 @@ impl Stage {
         self.takeover.as_ref().ok_or_else(missing)
     }
 
-    /// The end of a partition that only the destination has.
-    async fn surplus(
-        &self,
-        partition: &TopicPartition,
-        differing: &Differing,
-    ) -> Result<Option<Surplus>, Obstacle> {
-        let (both, shared, options) = self.search(partition, differing);
-        let surplus = Box::pin(both.surplus(partition, shared, options)).await;
-        surplus.map_err(|reason| StepError::Waiting(reason.to_string()).into())
-    }
-
-    /// By partition: the first offset at which the destination can have a record that the source never had.
-    pub(super) async fn own_offsets(
-        &self,
-        topic: &Arc<str>,
-        differing: &Differing,
-    ) -> Result<Vec<(i32, i64)>, StepError> {
-        let mut offsets = Vec::new();
-        for index in 0..differing.partitions {
-            let partition = TopicPartition {
-                topic: Arc::clone(topic),
-                partition: index,
-            };
-            let (both, shared, options) = self.search(&partition, differing);
-            let from = Box::pin(both.own_from(&partition, shared, options)).await;
-            let from = from.map_err(|reason| StepError::Waiting(reason.to_string()))?;
-            offsets.push((index, from));
-        }
-        Ok(offsets)
-    }
-
-    /// The arguments of a search for the first difference.
-    fn search(
-        &self,
-        partition: &TopicPartition,
-        differing: &Differing,
-    ) -> (BothTopics<'_>, Shared, VerifyOptions) {
-        let place = usize::try_from(partition.partition).ok();
-        let shared = place.and_then(|place| differing.shared.get(place).copied());
-        let both = BothTopics {
-            source: &self.source,
-            destination: &self.destination,
-            source_id: differing.source_topic_id,
-            destination_id: differing.destination_topic_id,
-        };
-        let options = VerifyOptions {
-            request_timeout: self.request_timeout,
-            ..VerifyOptions::default()
-        };
-        (both, shared.unwrap_or_default(), options)
-    }
-
     /// Finds out whether truemirror can remove the end of logs, and whether this partition has an end to remove. Changes nothing.
     pub(super) async fn foresee_truncation(
         &self,
-        topic: &Arc<str>,
-        differing: &Differing,
+        subject: &Subject<'_>,
         partition: i32,
     ) -> Result<(), Obstacle> {
         self.takeover()?.check().await?;
-        let tp = TopicPartition {
-            topic: Arc::clone(topic),
-            partition,
-        };
-        let Some(surplus) = self.surplus(&tp, differing).await? else {
+        let found = subject.surpluses(vec![partition]).await?;
+        if found.is_empty() {
             return Err(Obstacle::Lasting(format!(
-                "partition {partition} has no end that only the destination has"
+                "partition {partition} has no end that only the destination has; set on_divergence = \"recreate\", then run truemirror \
+                 recover"
             )));
-        };
-        let cut = differing.cut(tp, &surplus);
-        self.takeover()?.check_uploads(&[cut]).await?;
+        }
+        self.check_cuts(subject, &found).await
+    }
+
+    /// Checks that the brokers can remove these ends, and that truemirror may copy on afterwards.
+    async fn check_cuts(
+        &self,
+        subject: &Subject<'_>,
+        found: &[(i32, Surplus)],
+    ) -> Result<(), Obstacle> {
+        check_later_steps(subject, Extent::Ends(found)).await?;
+        self.takeover()?.check_uploads(&subject.cuts(found)).await?;
         Ok(())
     }
 
@@ -183,51 +145,31 @@ impl Stage {
     /// Saves the records that are to be removed.
     async fn save_ends(
         &self,
-        topic: &Arc<str>,
-        differing: &Differing,
-        offsets: &[(i32, i64)],
+        subject: &Subject<'_>,
+        found: &[(i32, Surplus)],
     ) -> Result<(), StepError> {
-        let (mirror, name) = (Arc::clone(&self.mirror), Arc::clone(topic));
-        let remembered = self.states.topic_here(mirror, name).await;
+        let (mirror, topic) = (Arc::clone(&self.mirror), subject.name);
+        let remembered = self.states.topic_here(mirror, Arc::clone(topic)).await;
         let remembered = remembered.map_err(unavailable)?.unwrap_or_default();
-        let there = at_destination(self, topic).await?;
-        let there = there.filter(|there| there.topic_id == differing.destination_topic_id);
-        let Some(there) = there else {
-            return Err(StepError::Waiting(
-                "the destination topic is another one".to_owned(),
-            ));
-        };
-        let (source, which) = (differing.source_topic_id, Which::From(offsets));
-        save_records(self, topic, source, &there, &remembered, which).await
+        let own: Vec<_> = found
+            .iter()
+            .map(|(index, surplus)| (*index, surplus.own_from))
+            .collect();
+        let (source, there) = (subject.at_source.topic_id, subject.at_destination);
+        save_records(self, topic, source, there, &remembered, Which::From(&own)).await
     }
 
     /// Removes the end that only the destination has from each partition. No process may write to them.
-    pub(super) async fn truncate(
-        &self,
-        topic: &Arc<str>,
-        differing: &Differing,
-    ) -> Result<(), Obstacle> {
-        let takeover = self.takeover()?;
+    pub(super) async fn truncate(&self, subject: &Subject<'_>) -> Result<(), Obstacle> {
+        let (takeover, topic) = (self.takeover()?, subject.name);
         takeover.heal(std::slice::from_ref(topic)).await?;
-        let mut partitions: Vec<i32> = (0..differing.partitions).collect();
+        let mut partitions: Vec<i32> = subject.common_partitions().collect();
         let mut saved = Vec::new();
         for round in 0..ROUNDS {
-            let mut found = Vec::new();
-            for partition in std::mem::take(&mut partitions) {
-                let tp = TopicPartition {
-                    topic: Arc::clone(topic),
-                    partition,
-                };
-                if let Some(surplus) = self.surplus(&tp, differing).await? {
-                    partitions.push(partition);
-                    found.push((tp, surplus));
-                }
-            }
+            let found = subject.surpluses(partitions).await?;
             let compared_at = Instant::now();
-            let cuts = found
-                .iter()
-                .map(|(tp, surplus)| differing.cut(tp.clone(), surplus));
-            let cuts: Vec<Cut> = cuts.collect();
+            partitions = found.iter().map(|(index, _)| *index).collect();
+            let cuts = subject.cuts(&found);
             if cuts.is_empty() {
                 // An earlier process has made the cuts. It may have died as a registered broker.
                 if round == 0
@@ -236,30 +178,28 @@ impl Stage {
                     warn!(%trouble, "truemirror may still be registered as a fenced broker");
                 }
                 info!(mirror = %self.mirror, %topic, "destination topic has no records that the source does not have");
-                return Ok(());
+                let (mirror, name) = (Arc::clone(&self.mirror), Arc::clone(topic));
+                let closed = self.states.close_rescue(mirror, name).await;
+                return Ok(closed.map_err(unavailable)?);
             }
-            takeover.check_uploads(&cuts).await?;
+            self.check_cuts(subject, &found).await?;
             if self.rescue && saved != found {
-                let own = found
-                    .iter()
-                    .map(|(tp, surplus)| (tp.partition, surplus.own_from));
-                self.save_ends(topic, differing, &own.collect::<Vec<_>>())
-                    .await?;
+                self.save_ends(subject, &found).await?;
                 saved.clone_from(&found);
                 if compared_at.elapsed() > COMPARISON_HOLDS {
                     continue;
                 }
             }
-            let topic_id = differing.destination_topic_id;
+            let topic_id = subject.at_destination.topic_id;
             self.may_cut(topic, topic_id).await?;
             // Before the cut, so that its groups go back after a crash, too.
             let ends = cuts.iter().map(|cut| (cut.partition.partition, cut.from));
             let inherited =
                 (self.states).inherit_commits(&self.mirror, Arc::clone(topic), ends.collect());
             inherited.await.map_err(unavailable)?;
-            for (tp, surplus) in &found {
+            for (partition, surplus) in &found {
                 warn!(
-                    mirror = %self.mirror, %topic, partition = tp.partition, from_offset = surplus.from, end_offset = surplus.end,
+                    mirror = %self.mirror, %topic, partition, from_offset = surplus.from, end_offset = surplus.end,
                     records = surplus.records, cleaned = surplus.is_cleaned,
                     "truemirror removes the records that only the destination has"
                 );

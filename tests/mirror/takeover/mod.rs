@@ -18,6 +18,7 @@ use crate::support::operate::{check, done, planned};
 use crate::support::pairs::three_sources;
 use crate::support::process::free_port;
 use crate::support::producer::{Producer, ProducerOptions, TestRecord, records};
+use crate::support::proxy::{Action, Rule};
 use crate::support::segments::{batches, batches_of_replica};
 use crate::support::steps::{all_ends, arrives, produce, wait_in};
 
@@ -179,4 +180,41 @@ async fn a_transaction_goes_as_a_whole() {
     assert!(cuts[0].contains("from_offset=15 "), "{cuts:#?}");
     assert!(cuts[1].contains("from_offset=10 "), "{cuts:#?}");
     assert_replicas_end_at(brokers, &topic, 0, 35).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_pause_before_the_cut_keeps_the_records() {
+    const LIST_PARTITION_REASSIGNMENTS: i16 = 46;
+    let (source, _) = shared_pair().await;
+    let turn = three_sources().await;
+    let brokers = turn.source;
+    let topic = unique("cut-paused");
+    source.create_topic(&topic, 1, 1, &[]).await;
+    brokers.create_topic(&topic, 1, 3, &[]).await;
+    produce(brokers, &topic, 0, &records(1, 5)).await;
+    // The first request belongs to the check. A cut waits for an answer to the next one.
+    let late = Rule::on(
+        LIST_PARTITION_REASSIGNMENTS,
+        Action::DelayRequest(Duration::from_secs(4)),
+    );
+    brokers.proxy().add(late.after(1));
+    let mut daemon = Daemon::start(&(truncating(source, brokers, &[&topic]) + "rescue = false\n"));
+    daemon.wait_logged(&["WARN", "from_offset"]).await;
+    done(
+        &mut daemon,
+        &["pause", "--mirror", "test", "--topics", &topic],
+    )
+    .await;
+    daemon.wait_logged(&["destination topic is kept"]).await;
+    brokers.proxy().clear();
+    assert_replicas_end_at(brokers, &topic, 0, 5).await;
+    let resume = ["resume", "--mirror", "test", "--all", "--dry-run"];
+    let shown = done(&mut daemon, &resume).await;
+    for words in [
+        "would REMOVE 5 records",
+        "partition 0: 5 records from offset 0 to 4",
+        "5 records, LOST",
+    ] {
+        assert!(shown.contains(words), "{words} in {shown}");
+    }
 }

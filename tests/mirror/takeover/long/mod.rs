@@ -6,6 +6,7 @@ mod large;
 mod pauses;
 mod refusals;
 mod secured;
+mod tiered;
 
 use super::*;
 use crate::support::poll_until;

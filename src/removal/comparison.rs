@@ -1,0 +1,105 @@
+//! Compares both logs of a topic's partitions now. Must not compare in another way than the owner of a partition does.
+
+use futures::{StreamExt, stream};
+
+use super::subject::{Subject, Unknown};
+use crate::domain::history::behind_stop;
+use crate::domain::state_log::MirrorPartition;
+use crate::takeover::Cut;
+use crate::verify::Surplus;
+use crate::verify::alignment::Alignment;
+
+/// Partitions that are compared at the same time.
+const COMPARED_AT_ONCE: usize = 4;
+
+/// The result of comparing a topic with its source. The last variant that a partition has decides.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Verdict {
+    Same,
+    /// A partition is ahead by the control record of a stop.
+    BehindStop(String),
+    /// A partition becomes FAILED under every policy.
+    Fails(String),
+    Unknown(String),
+    Differs(String),
+}
+
+impl Subject<'_> {
+    /// Compares these partitions in order, up to the first one that differs.
+    pub(crate) async fn compare(&self, partitions: Vec<i32>) -> Verdict {
+        let verdicts = stream::iter(partitions).map(|index| self.verdict(index));
+        let mut verdicts = verdicts.buffered(COMPARED_AT_ONCE);
+        let mut worst = Verdict::Same;
+        while let Some(verdict) = verdicts.next().await {
+            worst = worst.max(verdict);
+            if matches!(worst, Verdict::Differs(_)) {
+                break;
+            }
+        }
+        worst
+    }
+
+    async fn verdict(&self, index: i32) -> Verdict {
+        let settings = self.settings;
+        let key = MirrorPartition::new(&settings.mirror, self.name, index);
+        let state = self.state(index).cloned().unwrap_or_default();
+        let (policy, timeout) = (settings.on_divergence, settings.request_timeout);
+        let of = |words: &dyn std::fmt::Display| format!("partition {index}: {words}");
+        match self
+            .both()
+            .foresee(&key, &state, self.shared, policy, timeout)
+            .await
+        {
+            Alignment::Equal(agreed) => match agreed.source_ends_at {
+                Some(end) => Verdict::BehindStop(of(&behind_stop(end))),
+                None => Verdict::Same,
+            },
+            Alignment::Unavailable(words) => Verdict::Unknown(of(&words)),
+            Alignment::Stop(failure) => match failure.diverged_at() {
+                Some(_) => Verdict::Differs(of(&failure)),
+                None => Verdict::Fails(of(&failure)),
+            },
+        }
+    }
+
+    /// The ends that only the destination has. Leaves out partitions without such an end.
+    pub(crate) async fn surpluses(
+        &self,
+        partitions: Vec<i32>,
+    ) -> Result<Vec<(i32, Surplus)>, Unknown> {
+        let mut found = Vec::new();
+        for index in partitions {
+            let partition = self.partition(index);
+            let surplus = self
+                .both()
+                .surplus(&partition, self.shared(index), self.options());
+            let surplus = Box::pin(surplus).await.map_err(Unknown::of)?;
+            found.extend(surplus.map(|surplus| (index, surplus)));
+        }
+        Ok(found)
+    }
+
+    /// By partition: the first offset at which the destination can have a record that the source never had.
+    pub(crate) async fn own_offsets(&self) -> Result<Vec<(i32, i64)>, Unknown> {
+        let mut found = Vec::new();
+        for index in self.common_partitions() {
+            let partition = self.partition(index);
+            let from = self
+                .both()
+                .own_from(&partition, self.shared(index), self.options());
+            found.push((index, Box::pin(from).await.map_err(Unknown::of)?));
+        }
+        Ok(found)
+    }
+
+    /// The cuts that remove these ends.
+    pub(crate) fn cuts(&self, surpluses: &[(i32, Surplus)]) -> Vec<Cut> {
+        let cut = |(index, surplus): &(i32, Surplus)| Cut {
+            partition: self.partition(*index),
+            topic_id: self.at_destination.topic_id,
+            from: surplus.from,
+            end: surplus.end,
+        };
+        surpluses.iter().map(cut).collect()
+    }
+}

@@ -1,0 +1,88 @@
+//! Why truemirror may not delete or cut a log now, in words for operators. Must not ask a cluster.
+
+use super::subject::Unknown;
+use crate::domain::error_chain::chain;
+use crate::kafka::admin::{AdminError, passes};
+use crate::kafka::cluster::Side;
+use crate::wire::error_code::ErrorCode;
+
+/// A step that would fail after the removal.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Obstacle {
+    /// A right is missing. truemirror goes on by itself after the grant.
+    Right {
+        side: Side,
+        operations: Vec<&'static str>,
+        resource: Resource,
+        /// The step, as the end of "truemirror needs it to".
+        purpose: &'static str,
+    },
+    /// The destination refuses the step for another reason. truemirror goes on by itself when this changes.
+    Refused(String),
+    /// An operator must change the configuration.
+    Lasting(String),
+}
+
+/// The resource of an ACL.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Resource {
+    Cluster,
+    Topic(String),
+    TopicPrefix(String),
+}
+
+impl Obstacle {
+    /// The obstacle with its remedy. `grant` makes the command for a side, operations, and the arguments that name the resource.
+    pub(crate) fn in_words(&self, grant: impl Fn(Side, &[&str], &[&str]) -> String) -> String {
+        match self {
+            Self::Refused(words) | Self::Lasting(words) => words.clone(),
+            Self::Right {
+                side,
+                operations,
+                resource,
+                purpose,
+            } => {
+                let (name, arguments) = match resource {
+                    Resource::Cluster => ("the cluster".to_owned(), vec!["--cluster"]),
+                    Resource::Topic(topic) => (format!("topic {topic}"), vec!["--topic", topic]),
+                    Resource::TopicPrefix(prefix) => (
+                        format!("the topics {prefix}*"),
+                        vec!["--topic", prefix, "--resource-pattern-type", "prefixed"],
+                    ),
+                };
+                format!(
+                    "truemirror lacks {} on {name} at the {side} to {purpose}; {}",
+                    operations.join(", "),
+                    grant(*side, operations, &arguments)
+                )
+            }
+        }
+    }
+
+    /// The obstacle behind a refused validation. `step` is the end of "the destination would refuse to".
+    pub(super) fn of_refusal(error: AdminError, step: &str) -> Result<Self, Unknown> {
+        let remedy = match error.code() {
+            None | Some(ErrorCode::THROTTLING_QUOTA_EXCEEDED) => return Err(Unknown::of(error)),
+            Some(code) if passes(code) => return Err(Unknown::of(error)),
+            Some(ErrorCode::INVALID_REPLICATION_FACTOR) => {
+                "start more brokers, or set mirror.topics.replication_factor"
+            }
+            Some(ErrorCode::POLICY_VIOLATION) => {
+                "change the destination's create.topic.policy.class.name or alter.config.policy.class.name"
+            }
+            Some(_) => "look at the configs of the topic and at the destination broker's log",
+        };
+        Ok(Self::Refused(format!(
+            "the destination would refuse to {step}: {}; {remedy}",
+            chain(&error)
+        )))
+    }
+}
+
+/// True if a right is the cause of the refusal.
+pub(super) fn is_denied(error: &AdminError) -> bool {
+    matches!(
+        error.code(),
+        Some(ErrorCode::TOPIC_AUTHORIZATION_FAILED | ErrorCode::CLUSTER_AUTHORIZATION_FAILED)
+    )
+}

@@ -1,0 +1,162 @@
+//! An existing destination topic with its source and the settings of its mirror. Must not compare or change a log.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::Duration;
+
+use crate::config::{Mirror, NamePatterns};
+use crate::domain::align::Shared;
+use crate::domain::desired::Wanted;
+use crate::domain::error_chain::chain;
+use crate::domain::recreate::OnDivergence;
+use crate::domain::rescue::rescue_topic;
+use crate::domain::state_log::PartitionValue;
+use crate::domain::types::TopicPartition;
+use crate::kafka::cluster::{Cluster, Lane, Side, TopicMetadata};
+use crate::kafka::visible::{ReadOptions, VisibleReader};
+use crate::verify::{BothTopics, Ends, VerifyOptions, read_ends};
+
+/// How long a partition may be without a leader that answers.
+const PATIENCE: Duration = Duration::from_secs(5);
+
+/// A fact could not be read now.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{0}")]
+pub(crate) struct Unknown(pub(crate) String);
+
+impl Unknown {
+    pub(crate) fn of(error: impl std::error::Error + 'static) -> Self {
+        Self(chain(&error).to_string())
+    }
+}
+
+/// The settings of a mirror that decide about a removal and the steps after it.
+#[derive(Clone, Debug)]
+pub(crate) struct Settings {
+    pub(crate) mirror: Arc<str>,
+    pub(crate) on_divergence: OnDivergence,
+    pub(crate) rescue: bool,
+    pub(crate) replication_factor: i16,
+    pub(crate) prefix_limit: i64,
+    pub(crate) config_exclude: NamePatterns,
+    pub(crate) request_timeout: Duration,
+}
+
+impl Settings {
+    pub(crate) fn of(mirror: &Mirror, request_timeout: Duration) -> Self {
+        Self {
+            mirror: mirror.name.as_str().into(),
+            on_divergence: mirror.policy.on_divergence,
+            rescue: mirror.policy.rescue,
+            replication_factor: mirror.topics.replication_factor,
+            prefix_limit: mirror.fill.prefix_limit,
+            config_exclude: mirror.topics.config_exclude.clone(),
+            request_timeout,
+        }
+    }
+}
+
+/// A topic that both clusters have.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Subject<'a> {
+    pub(crate) settings: &'a Settings,
+    pub(crate) source: &'a Cluster,
+    pub(crate) destination: &'a Cluster,
+    pub(crate) name: &'a Arc<str>,
+    pub(crate) at_source: &'a TopicMetadata,
+    pub(crate) at_destination: &'a TopicMetadata,
+    /// The recorded states by partition.
+    pub(crate) states: &'a [(i32, PartitionValue)],
+    /// By partition: the records that both logs have from an earlier copy.
+    pub(crate) shared: &'a [Shared],
+    /// The recorded values that `stop` sets back.
+    pub(crate) restored_configs: &'a [Wanted],
+}
+
+impl<'a> Subject<'a> {
+    pub(super) fn partition(&self, partition: i32) -> TopicPartition {
+        TopicPartition {
+            topic: Arc::clone(self.name),
+            partition,
+        }
+    }
+
+    pub(super) fn side(&self, side: Side) -> (&'a Cluster, &'a TopicMetadata) {
+        match side {
+            Side::Source => (self.source, self.at_source),
+            Side::Destination => (self.destination, self.at_destination),
+        }
+    }
+
+    pub(super) fn count(&self, side: Side) -> i32 {
+        let (_, topic) = self.side(side);
+        i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX)
+    }
+
+    /// The partitions that both topics have.
+    pub(crate) fn common_partitions(&self) -> Range<i32> {
+        0..self.count(Side::Source).min(self.count(Side::Destination))
+    }
+
+    pub(super) fn state(&self, partition: i32) -> Option<&'a PartitionValue> {
+        let found = self.states.iter().find(|(index, _)| *index == partition);
+        found.map(|(_, value)| value)
+    }
+
+    /// A name that no topic has, and that the rights for rescue topics cover.
+    pub(super) fn unused_name(&self) -> Arc<str> {
+        rescue_topic(self.name, 0)
+    }
+
+    pub(super) fn shared(&self, partition: i32) -> Shared {
+        let place = usize::try_from(partition).ok();
+        let shared = place.and_then(|place| self.shared.get(place));
+        shared.copied().unwrap_or_default()
+    }
+
+    pub(super) fn both(&self) -> BothTopics<'a> {
+        BothTopics {
+            source: self.source,
+            destination: self.destination,
+            source_id: self.at_source.topic_id,
+            destination_id: self.at_destination.topic_id,
+        }
+    }
+
+    pub(super) fn options(&self) -> VerifyOptions {
+        VerifyOptions {
+            request_timeout: self.settings.request_timeout,
+            ..VerifyOptions::default()
+        }
+    }
+
+    /// Asks the leaders of one side for the ends of all partitions.
+    pub(crate) async fn ends(&self, side: Side) -> Result<BTreeMap<i32, Ends>, Unknown> {
+        let (cluster, topic) = self.side(side);
+        let partitions = topic.partitions.keys().map(|index| self.partition(*index));
+        let partitions: Vec<_> = partitions.collect();
+        let options = VerifyOptions {
+            patience: PATIENCE,
+            ..self.options()
+        };
+        let mut found = read_ends(cluster, &partitions, &options).await;
+        let ends = partitions.iter().map(|tp| match found.remove(tp) {
+            Some(Ok(ends)) => Ok((tp.partition, ends)),
+            Some(Err(reason)) => Err(Unknown(format!("{tp} at the {side}: {reason}"))),
+            None => Err(Unknown(format!("the {side} does not say where {tp} ends"))),
+        });
+        ends.collect()
+    }
+
+    /// Reads the batches of one side, aborted transactions included.
+    pub(super) fn reader(&self, side: Side, partition: i32, range: Range<i64>) -> VisibleReader {
+        let (cluster, topic) = self.side(side);
+        let options = ReadOptions {
+            request_timeout: self.settings.request_timeout,
+            ..ReadOptions::new(Lane::Compare, false)
+        };
+        let partition = self.partition(partition);
+        VisibleReader::new(cluster.clone(), partition, topic.topic_id, range, options).sparing()
+    }
+}

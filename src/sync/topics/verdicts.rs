@@ -1,0 +1,119 @@
+//! Reads and rewrites the FAILED states of a topic that differs from its source, so that their reasons say how far its repair is. Must not
+//! repair the topic.
+
+use std::sync::Arc;
+
+use tracing::error;
+
+use super::stage::Stage;
+use super::step_error::{StepError, unavailable};
+use crate::domain::recreate::{OnDivergence, Repair, divergence, present_reason};
+use crate::domain::shard::PartitionWrite;
+use crate::domain::state::PartitionState;
+use crate::domain::state_log::{Divergence, MirrorPartition, PartitionValue};
+use crate::domain::types::TopicId;
+
+impl Stage {
+    /// The states of the topic's partitions, as their coordinators know them. Leaves out partitions without a state.
+    pub(super) async fn partition_states(
+        &self,
+        topic: &Arc<str>,
+    ) -> Result<Vec<(i32, PartitionValue)>, StepError> {
+        let known = self.states.model().partitions_of(&self.mirror).into_keys();
+        let keys: Vec<_> = known.filter(|key| key.partition.topic == *topic).collect();
+        let answers = self.states.read(&self.mirror, keys.clone()).await;
+        let mut found = Vec::with_capacity(keys.len());
+        for (key, answer) in keys.into_iter().zip(answers) {
+            let (value, _) = answer.map_err(unavailable)?;
+            found.extend(value.map(|value| (key.partition.partition, value)));
+        }
+        Ok(found)
+    }
+
+    /// The reason that a partition with a divergence must have now.
+    pub(super) fn reason(&self, topic: &str, value: &PartitionValue, repair: Repair<'_>) -> String {
+        present_reason(value, self.on_divergence, repair, (&self.mirror, topic))
+    }
+
+    /// Puts the present policy and the `obstacle` into the reasons of all partitions that wait for the repair.
+    pub(super) async fn show_obstacle(
+        &self,
+        topic: &Arc<str>,
+        obstacle: Option<&str>,
+    ) -> Result<(), StepError> {
+        let repair = obstacle.map_or(Repair::Unhindered, Repair::Waits);
+        self.rewrite(topic, |value, found| {
+            let reason = self.reason(topic, value, repair);
+            (value.error_message.as_deref() != Some(&reason)).then_some((reason, Some(found)))
+        })
+        .await
+    }
+
+    /// Records that the partitions do not differ any more. Their owners compare both logs again once the topic has no mark.
+    pub(super) async fn begin_anew(
+        &self,
+        topic: &Arc<str>,
+        topic_id: TopicId,
+        reason: &str,
+    ) -> Result<(), StepError> {
+        self.rewrite(topic, |_, found| {
+            let waits = Divergence {
+                offset: -1,
+                ..found
+            };
+            found
+                .differs_in(topic_id)
+                .then(|| (reason.to_owned(), Some(waits)))
+        })
+        .await
+    }
+
+    /// Keeps the topic as it is. The partitions that differ become FAILED for good, with the obstacle.
+    pub(super) async fn give_up(
+        &self,
+        topic: &Arc<str>,
+        topic_id: TopicId,
+        obstacle: &str,
+    ) -> Result<(), StepError> {
+        self.rewrite(topic, |value, found| {
+            let reason = self.reason(topic, value, Repair::GivenUp(obstacle));
+            found.differs_in(topic_id).then_some((reason, None))
+        })
+        .await?;
+        let repair = match self.on_divergence {
+            OnDivergence::Truncate => "truncated",
+            OnDivergence::Fail | OnDivergence::Recreate => "recreated",
+        };
+        error!(mirror = %self.mirror, %topic, reason = %obstacle, "destination topic differs from its source and cannot be {repair}");
+        Ok(())
+    }
+
+    /// Gives partitions with a divergence the reason and the divergence that `change` returns for them.
+    async fn rewrite(
+        &self,
+        topic: &Arc<str>,
+        change: impl Fn(&PartitionValue, Divergence) -> Option<(String, Option<Divergence>)> + Send,
+    ) -> Result<(), StepError> {
+        let mut writes = Vec::new();
+        for (index, value) in self.partition_states(topic).await? {
+            let Some((reason, divergence)) =
+                divergence(&value).and_then(|found| change(&value, found))
+            else {
+                continue;
+            };
+            let write = PartitionWrite {
+                state: Some(PartitionState::Failed),
+                expected_state_epoch: Some(value.state_epoch),
+                error_message: Some(reason.into()),
+                divergence,
+                retry_attempt: Some(-1),
+                ..PartitionWrite::default()
+            };
+            writes.push((MirrorPartition::new(&self.mirror, topic, index), write));
+        }
+        let answers = self.states.write(&self.mirror, writes).await;
+        // If a write is refused, the partition has a new state. The next check sees it.
+        let failure = answers.into_iter().find_map(Result::err);
+        failure.map_or(Ok(()), |reason| Err(unavailable(reason)))
+    }
+}

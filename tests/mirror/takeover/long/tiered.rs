@@ -1,0 +1,110 @@
+//! Topics with tiered storage: truemirror cuts a log only behind its last uploaded offset.
+
+use std::path::PathBuf;
+use std::process::Command;
+
+use super::*;
+use crate::support::ends::ends;
+use crate::support::status::{wait_failed, wait_mirrored};
+
+/// The jar with Kafka's own tiered storage in a local directory.
+fn storage_plugin(version: &str) -> PathBuf {
+    let directory = PathBuf::from(env!("CARGO_TARGET_TMPDIR"));
+    let jar = directory.join(format!("kafka-storage-{version}-test-fixtures.jar"));
+    if !jar.exists() {
+        let mut maven = Command::new("mvn");
+        maven.args(["-q", "-B", "dependency:copy"]);
+        maven.arg(format!(
+            "-Dartifact=org.apache.kafka:kafka-storage:{version}:jar:test-fixtures"
+        ));
+        maven.arg(format!("-DoutputDirectory={}", directory.display()));
+        assert!(maven.status().unwrap().success());
+    }
+    jar
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn only_records_behind_the_last_upload_are_removed() {
+    const VERSION: &str = "4.4.0";
+    let remote = tempfile::tempdir().unwrap();
+    let options = KafkaOptions::version("takeover-tiered", VERSION)
+        .with("remote.log.storage.system.enable", "true")
+        .with(
+            "remote.log.storage.manager.class.name",
+            "org.apache.kafka.server.log.remote.storage.LocalTieredStorage",
+        )
+        .with(
+            "remote.log.storage.manager.class.path",
+            storage_plugin(VERSION).to_str().unwrap(),
+        )
+        .with("rsm.config.dir", remote.path().to_str().unwrap())
+        .with("remote.log.metadata.manager.listener.name", "CLIENT")
+        .with(
+            "rlmm.config.remote.log.metadata.topic.replication.factor",
+            "1",
+        )
+        .with("rlmm.config.remote.log.metadata.topic.num.partitions", "1")
+        .with("remote.log.manager.task.interval.ms", "500")
+        .with("log.initial.task.delay.ms", "500")
+        .with("log.retention.check.interval.ms", "500");
+    let brokers = &KafkaCluster::start(options).await;
+    let (source, _) = shared_pair().await;
+    let (uploaded, local) = (unique("cut-uploaded"), unique("cut-local"));
+    let common = records(1, 10).into_iter().map(|record| TestRecord {
+        timestamp: Some(1_700_000_000_000),
+        ..record
+    });
+    let common: Vec<_> = common.collect();
+    for (topic, local_ms) in [(&uploaded, "1000"), (&local, "-2")] {
+        let configs = [
+            ("remote.storage.enable", "true"),
+            ("retention.ms", "-1"),
+            ("local.retention.ms", local_ms),
+            ("segment.ms", "9000000000000"),
+        ];
+        brokers.create_topic(topic, 1, 1, &configs).await;
+        source
+            .create_topic(topic, 1, 1, &[("retention.ms", "-1")])
+            .await;
+        for (cluster, seed) in [(source, 2), (brokers, 3)] {
+            produce(cluster, topic, 0, &common).await;
+            produce(cluster, topic, 0, &records(seed, 5)).await;
+        }
+    }
+    let segment = brokers
+        .broker_log_dir(1)
+        .join(format!("{uploaded}-0/{:020}.log", 0));
+    poll_until("the whole log is uploaded", async || {
+        let rolled = segment.with_file_name(format!("{:020}.log", 15)).exists();
+        (rolled && !segment.exists())
+            .then_some(())
+            .ok_or_else(String::new)
+    })
+    .await;
+
+    let text = truncating(source, brokers, &[&uploaded, &local]);
+    let plan = planned(&text).await;
+    let action = |topic: &str| {
+        let mut rows = plan.iter();
+        let row = rows.find(|row| row["what"] == "existing topic" && row["name"] == topic);
+        row.map(|row| row["action"].as_str().unwrap())
+    };
+    assert_eq!(
+        (action(&uploaded), action(&local)),
+        (Some("refused"), Some("truncate")),
+        "{plan:#?}"
+    );
+    let mut daemon = Daemon::start(&text);
+    let words = [
+        "which cannot be done",
+        "uploaded it up to offset 14",
+        "on_divergence = \"recreate\"",
+    ];
+    wait_failed(&mut daemon, &uploaded, 0, &words).await;
+    assert_eq!(
+        ends(&brokers.bootstrap(), &uploaded, "read_committed").await[&0],
+        (0, 15)
+    );
+    wait_mirrored(&mut daemon, &local, 0).await;
+    arrives(source, brokers, &[&local]).await;
+}
