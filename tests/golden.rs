@@ -595,6 +595,7 @@ fn describe_cluster_mirrors() {
                 partitions: vec![0, 1],
             }],
             forecast: true,
+            removal_queries: Vec::new(),
         },
     );
     response::<DescribeClusterMirrorsRequest>(
@@ -767,6 +768,7 @@ fn describe_cluster_mirrors() {
                 version: "1.2".into(),
             }],
             answering: Some("s1".into()),
+            removals: Vec::new(),
             forecasts: vec![MirrorForecast {
                 mirror_name: "east".into(),
                 partitions: vec![ForecastPartition {

@@ -118,7 +118,8 @@ pub enum Command {
     /// mirror.topics.exclude.
     ///
     /// A stopped topic continues if the source has all of its records at the same offsets. Otherwise mirror.policy.on_divergence
-    /// decides: with "fail" it becomes FAILED, and with "recreate" truemirror deletes it and copies it from the beginning.
+    /// decides. With "fail" it becomes FAILED. With "recreate" or "truncate" truemirror removes records at the destination: the command
+    /// shows them, and asks for confirmation at a terminal.
     #[command(after_help = START_HELP)]
     Start(operate::StartArgs),
     /// Stop copying topics until you resume them
@@ -127,8 +128,10 @@ pub enum Command {
     #[command(after_help = PAUSE_HELP)]
     Pause(operate::ChangeArgs),
     /// Continue paused topics from their last copied offset
+    ///
+    /// If on_divergence will remove records, the command shows them, and asks for confirmation at a terminal.
     #[command(after_help = RESUME_HELP)]
-    Resume(operate::ChangeArgs),
+    Resume(operate::GoOnArgs),
     /// Fail over: make the copies ordinary, writable topics. One-way
     ///
     /// Copies the last records from the source, sets the topic configs back and makes the copies writable. It also works while the
@@ -142,8 +145,10 @@ pub enum Command {
     ///
     /// Also retries partitions that wait for an operator, and acknowledges gaps and missed deletions. Remove the cause first:
     /// truemirror describe --failed shows it.
+    ///
+    /// If on_divergence will remove records, the command shows them, and asks for confirmation at a terminal.
     #[command(after_help = RECOVER_HELP)]
-    Recover(operate::ChangeArgs),
+    Recover(operate::GoOnArgs),
     /// Forget a mirror whose topics are all stopped
     ///
     /// Removes the states of the mirror and deletes no topic. If the mirror is still in the configuration, it begins again after a

@@ -1,7 +1,7 @@
 //! Commands that change the desired state of topics: sends the call and prints the outcome. Must not decide what is allowed: the
 //! server does.
 
-use std::io::Write;
+use std::io::{self, BufRead, Write};
 use std::sync::Arc;
 
 use super::members::{find, gather};
@@ -77,6 +77,7 @@ impl Change {
 }
 
 /// The server's answer.
+#[derive(Default)]
 pub(super) struct Outcome {
     pub(super) code: ErrorCode,
     message: Option<Arc<str>>,
@@ -220,12 +221,12 @@ impl Order<'_> {
         Ok(true)
     }
 
-    /// Starts topics; true if no topic was refused. The server resolves patterns: only it knows the topics of the source.
-    pub(super) async fn start(
+    /// Sends a start. The server resolves patterns: only it knows the topics of the source.
+    pub(super) async fn send_start(
         &self,
         selection: &Selection,
         exclude: &[String],
-    ) -> Result<bool, OperateError> {
+    ) -> Result<Outcome, OperateError> {
         let server = Server::connect(self.server).await?;
         let topic = |name: &Arc<str>| StartMirrorTopic {
             topic_name: Arc::clone(name),
@@ -249,7 +250,7 @@ impl Order<'_> {
                 patterns: selection.texts(),
             });
         }
-        self.tell(outcome, "starting", "would be started", "")
+        Ok(outcome)
     }
 
     /// Deletes the mirror.
@@ -277,8 +278,21 @@ impl Order<'_> {
         }
     }
 
+    /// The error of the call as a whole. The first error of a topic stands in the same field.
+    pub(super) fn accepted_as_a_whole(&self, outcome: &Outcome) -> Result<(), OperateError> {
+        let mut codes = outcome.topics.iter().map(|topic| topic.error_code);
+        if outcome.code.is_none() || codes.any(|code| code == outcome.code) {
+            return Ok(());
+        }
+        Err(OperateError::Refused {
+            what: format!("mirror {}", self.mirror),
+            code: outcome.code,
+            message: outcome.message.clone(),
+        })
+    }
+
     /// Prints one line for each topic and a summary; true if no topic was refused.
-    fn tell(
+    pub(super) fn tell(
         &self,
         outcome: Outcome,
         doing: &str,
@@ -286,17 +300,7 @@ impl Order<'_> {
         then: &str,
     ) -> Result<bool, OperateError> {
         let what = format!("mirror {}", self.mirror);
-        let of_topic = outcome
-            .topics
-            .iter()
-            .any(|topic| topic.error_code == outcome.code);
-        if !outcome.code.is_none() && !of_topic {
-            return Err(OperateError::Refused {
-                what,
-                code: outcome.code,
-                message: outcome.message,
-            });
-        }
+        self.accepted_as_a_whole(&outcome)?;
         let done = if self.dry_run { would } else { doing };
         let mut stdout = host::stdout();
         let mut refused = 0_usize;
@@ -322,6 +326,21 @@ impl Order<'_> {
         }
         say(&mut stdout, &line)?;
         Ok(refused == 0)
+    }
+}
+
+/// Asks for the word "yes": a stray return key must not confirm.
+pub(super) fn confirm(question: &str) -> Result<(), OperateError> {
+    let mut stderr = host::stderr();
+    let asked = stderr
+        .write_all(question.as_bytes())
+        .and_then(|()| stderr.flush());
+    asked.map_err(OperateError::Output)?;
+    let mut answer = String::new();
+    let read = io::stdin().lock().read_line(&mut answer);
+    match read.is_ok() && answer.trim().eq_ignore_ascii_case("yes") {
+        true => Ok(()),
+        false => Err(OperateError::Declined),
     }
 }
 

@@ -1,4 +1,4 @@
-//! The JSON of `list --json` and `describe --json`: first the fields of Kafka's own tool (KIP-1279), then ours. Must not compute
+//! The JSON of the operator's commands. `list` and `describe` begin with the fields of Kafka's own tool (KIP-1279). Must not compute
 //! anything.
 
 use std::collections::BTreeMap;
@@ -6,9 +6,13 @@ use std::collections::BTreeMap;
 use serde::Serialize;
 
 use super::list::Summary;
+use super::removals::is_known;
 use super::show::{Row, time, wanted};
+use super::words::refusal;
 use crate::domain::verification::fraction;
-use crate::wire::mirror_rpc::DescribedMirrorJob;
+use crate::wire::mirror_rpc::{
+    DescribedMirrorJob, MirrorRemovals, MirrorTopicResult, TopicRemoval,
+};
 
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
@@ -61,6 +65,40 @@ struct MirrorJson<'g> {
     desired_state: Option<&'static str>,
     /// Number of topics by state.
     topic_states: BTreeMap<&'static str, usize>,
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+struct ChangeJson<'g> {
+    mirror: &'g str,
+    topic: &'g str,
+    dry_run: bool,
+    /// Null if the topic was accepted.
+    error_message: Option<String>,
+    /// Null if no record is removed.
+    removal: Option<RemovalJson<'g>>,
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+struct RemovalJson<'g> {
+    action: &'static str,
+    reason: &'g str,
+    records: Option<i64>,
+    records_exact: bool,
+    records_only_at_destination: Option<i64>,
+    rescue: bool,
+    partitions: Vec<CutJson>,
+    obstacles: Vec<&'g str>,
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+struct CutJson {
+    partition: i32,
+    from_offset: i64,
+    end_offset: i64,
+    records: i64,
 }
 
 fn known<T: PartialOrd + From<i8>>(number: T) -> Option<T> {
@@ -129,6 +167,56 @@ pub(super) fn mirrors(mirrors: &[Summary]) -> Result<Vec<u8>, serde_json::Error>
             .collect(),
     });
     lines(&mirrors.collect::<Vec<_>>())
+}
+
+/// The topics of a `start`, `resume` or `recover`, as an indented array with a final line feed.
+pub(super) fn changes(
+    mirror: &str,
+    dry_run: bool,
+    topics: &[MirrorTopicResult],
+    removals: &MirrorRemovals,
+) -> Result<Vec<u8>, serde_json::Error> {
+    let topics = topics.iter().map(|topic| {
+        let is_refused = !topic.error_code.is_none();
+        let found = removals
+            .topics
+            .iter()
+            .find(|one| one.topic_name == topic.name);
+        ChangeJson {
+            mirror,
+            topic: &topic.name,
+            dry_run,
+            error_message: is_refused
+                .then(|| refusal(topic.error_code, topic.error_message.as_deref())),
+            removal: found
+                .filter(|_| !is_refused)
+                .map(|found| removal(found, removals.rescue)),
+        }
+    });
+    lines(&topics.collect::<Vec<_>>())
+}
+
+fn removal(topic: &TopicRemoval, rescue: bool) -> RemovalJson<'_> {
+    let cuts = topic.cuts.iter().map(|cut| CutJson {
+        partition: cut.partition_index,
+        from_offset: cut.from_offset,
+        end_offset: cut.end_offset,
+        records: cut.records,
+    });
+    RemovalJson {
+        action: match (is_known(topic), topic.cuts.is_empty()) {
+            (false, _) => "unknown",
+            (true, true) => "recreate",
+            (true, false) => "truncate",
+        },
+        reason: &topic.reason,
+        records: known(topic.records),
+        records_exact: topic.is_exact,
+        records_only_at_destination: known(topic.only_at_destination),
+        rescue,
+        partitions: cuts.collect(),
+        obstacles: topic.obstacles.iter().map(|words| &**words).collect(),
+    }
 }
 
 fn lines(document: &impl Serialize) -> Result<Vec<u8>, serde_json::Error> {

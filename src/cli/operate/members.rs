@@ -97,18 +97,22 @@ fn is_first(
     }
 }
 
+/// The listener of a process.
+pub(super) fn address_of(member: &MirrorMember) -> Address {
+    Address {
+        host: Arc::clone(&member.host),
+        // Port 0 refuses the connection.
+        port: u16::try_from(member.port).unwrap_or(0),
+    }
+}
+
 async fn ask(
     member: &MirrorMember,
     secured: &Secured,
     request: &DescribeClusterMirrorsRequest,
     timeout: Duration,
 ) -> Result<DescribeClusterMirrorsResponse, OperateError> {
-    let address = Address {
-        host: Arc::clone(&member.host),
-        // Port 0 refuses the connection.
-        port: u16::try_from(member.port).unwrap_or(0),
-    };
-    let server = Server::connect_to(&address, secured, timeout).await?;
+    let server = Server::connect_to(&address_of(member), secured, timeout).await?;
     let answer = server.call(request).await?;
     refused(&answer)?;
     Ok(answer)

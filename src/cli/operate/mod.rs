@@ -1,11 +1,13 @@
 //! The operator's commands: they show and change mirrors through the listener of a running truemirror. Must not need a
 //! configuration, and not decide what is allowed.
 
+mod announced;
 mod change;
 mod forecast;
 mod json;
 mod list;
 mod members;
+mod removals;
 mod server;
 mod show;
 mod stop;
@@ -18,6 +20,7 @@ use std::time::Duration;
 use clap::Args;
 use tokio::time::sleep;
 
+pub use self::announced::RemovalArgs;
 use self::change::{Change, Order};
 pub use self::forecast::LimitArgs;
 use self::members::{find, gather, refused};
@@ -80,7 +83,7 @@ pub struct MirrorArgs {
     pub dry_run: bool,
 }
 
-/// Arguments of `pause`, `resume` and `recover`.
+/// The topics to change; all arguments of `pause`.
 #[derive(Debug, Args)]
 pub struct ChangeArgs {
     /// The mirror.
@@ -91,12 +94,26 @@ pub struct ChangeArgs {
     pub topics: TopicArgs,
 }
 
+/// Arguments of `resume` and `recover`.
+#[derive(Debug, Args)]
+pub struct GoOnArgs {
+    /// The topics.
+    #[command(flatten)]
+    pub change: ChangeArgs,
+    /// Confirmation and output.
+    #[command(flatten)]
+    pub removal: RemovalArgs,
+}
+
 /// Arguments of `start`.
 #[derive(Debug, Args)]
 pub struct StartArgs {
     /// The topics to start.
     #[command(flatten)]
     pub change: ChangeArgs,
+    /// Confirmation and output.
+    #[command(flatten)]
+    pub removal: RemovalArgs,
     /// Always refused: exclude topics with mirror.topics.exclude in the configuration
     #[arg(long, hide = true, value_name = "LIST", value_delimiter = ',', value_parser = one_pattern)]
     pub exclude: Vec<String>,
@@ -241,10 +258,12 @@ impl ChangeArgs {
     fn selection(&self) -> Selection {
         Selection::new(&self.topics.topics, self.topics.all)
     }
+}
 
-    async fn ask(&self, change: Change) -> Result<bool, OperateError> {
-        let selection = self.selection();
-        self.of.order().change(change, &selection).await
+impl GoOnArgs {
+    async fn go_on(&self, change: Change) -> Result<bool, OperateError> {
+        let (order, selection) = (self.change.of.order(), self.change.selection());
+        order.go_on(change, &selection, self.removal).await
     }
 }
 
@@ -257,7 +276,7 @@ pub async fn start(args: &StartArgs) -> Result<bool, OperateError> {
     args.change
         .of
         .order()
-        .start(&selection, &args.exclude)
+        .start(&selection, &args.exclude, args.removal)
         .await
 }
 
@@ -266,15 +285,18 @@ pub async fn start(args: &StartArgs) -> Result<bool, OperateError> {
 /// # Errors
 /// See [`OperateError`].
 pub async fn pause(args: &ChangeArgs) -> Result<bool, OperateError> {
-    args.ask(Change::Pause).await
+    args.of
+        .order()
+        .change(Change::Pause, &args.selection())
+        .await
 }
 
 /// Resumes paused topics. True if no topic was refused.
 ///
 /// # Errors
 /// See [`OperateError`].
-pub async fn resume(args: &ChangeArgs) -> Result<bool, OperateError> {
-    args.ask(Change::Resume).await
+pub async fn resume(args: &GoOnArgs) -> Result<bool, OperateError> {
+    args.go_on(Change::Resume).await
 }
 
 /// Stops topics, after a confirmation. A dry run also shows what a failover would lose if the source died now. True if no topic was
@@ -317,8 +339,8 @@ pub async fn stop(args: &StopArgs) -> Result<bool, OperateError> {
 ///
 /// # Errors
 /// See [`OperateError`].
-pub async fn recover(args: &ChangeArgs) -> Result<bool, OperateError> {
-    args.ask(Change::Recover).await
+pub async fn recover(args: &GoOnArgs) -> Result<bool, OperateError> {
+    args.go_on(Change::Recover).await
 }
 
 /// Deletes a mirror. True if the mirror is deleted.

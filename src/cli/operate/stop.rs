@@ -1,9 +1,9 @@
 //! `truemirror stop`: names the loss, asks for confirmation and sends the call. Must not decide what is allowed: the server does.
 
-use std::io::{self, BufRead, IsTerminal, Write};
+use std::io::{self, IsTerminal};
 use std::sync::Arc;
 
-use super::change::{Change, Order, say};
+use super::change::{Change, Order, confirm, say};
 use super::forecast::{self, halted};
 use super::server::OperateError;
 use crate::cli::selection::Selection;
@@ -61,7 +61,6 @@ impl Order<'_> {
         (topics, loss.unwrap_or_else(unknown))
     }
 
-    /// Asks for the word "yes": a stray return key must not confirm.
     fn confirm(&self, topics: &[Arc<str>], loss: &str) -> Result<(), OperateError> {
         let question = format!(
             "Stop is one-way: these topics become ordinary, writable topics. After a write there, they differ from their source.\n\
@@ -69,20 +68,6 @@ impl Order<'_> {
             self.mirror,
             topics.join(", ")
         );
-        let mut stderr = host::stderr();
-        let asked = stderr
-            .write_all(question.as_bytes())
-            .and_then(|()| stderr.flush());
-        asked.map_err(OperateError::Output)?;
-        let mut answer = String::new();
-        io::stdin()
-            .lock()
-            .read_line(&mut answer)
-            .map_err(|_| OperateError::NoConsent)?;
-        if answer.trim().eq_ignore_ascii_case("yes") {
-            Ok(())
-        } else {
-            Err(OperateError::Declined)
-        }
+        confirm(&question)
     }
 }

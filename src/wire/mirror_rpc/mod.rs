@@ -5,12 +5,14 @@
 //! not know them skips them.
 
 mod changes;
+mod removals;
 mod states;
 mod views;
 
 use std::sync::Arc;
 
 pub use self::changes::*;
+pub use self::removals::*;
 pub use self::states::*;
 pub use self::views::*;
 use super::error_code::ErrorCode;

@@ -3,6 +3,7 @@
 
 use std::sync::Arc;
 
+use super::removals::{MirrorRemovals, RemovalQuery};
 use crate::domain::types::{BrokerId, ProducerId, TopicId};
 use crate::wire::error_code::ErrorCode;
 use crate::wire::schema::{wire_api, wire_struct};
@@ -75,6 +76,8 @@ wire_struct! {
         1 => last_mirror_epoch_lookups: Vec<LastMirrorEpochLookup> [0..],
         /// Ours: true to ask for the losses of a failover now. The answering process asks both clusters for all partitions.
         1000 => forecast: bool [0..],
+        /// Ours: asks which records a command would remove at the destination. The answering process compares both clusters.
+        1010 => removal_queries: Vec<RemovalQuery> [0..],
     }
 }
 
@@ -110,6 +113,8 @@ wire_struct! {
         1001 => answering: Option<Arc<str>> [0..],
         /// Ours: the forecasts, if they were asked for.
         1002 => forecasts: Vec<MirrorForecast> [0..],
+        /// Ours: the answers to `removal_queries`, for the mirrors that the answering process has.
+        1010 => removals: Vec<MirrorRemovals> [0..],
     }
 }
 

@@ -1,0 +1,223 @@
+//! The records that `start`, `resume` or `recover` would remove at the destination: asks a process, and puts its answer in words. Must not
+//! compare logs.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::members::{address_of, refused};
+use super::server::{OperateError, Server, ServerArgs};
+use crate::wire::mirror_rpc::{
+    DescribeClusterMirrorsRequest, DescribeClusterMirrorsResponse, MirrorRemovals, RemovalQuery,
+    TopicRemoval,
+};
+
+/// Topics of one request.
+const AT_ONCE: usize = 50;
+
+/// The longest comparison for one request. A listener gives up a call after 30 s.
+const LONGEST: Duration = Duration::from_secs(25);
+
+/// A process that has the mirror, and whose policy removes records.
+#[derive(Debug)]
+pub(super) struct Previewer {
+    server: Server,
+    query: RemovalQuery,
+    rescue: bool,
+}
+
+async fn ask(
+    server: &Server,
+    query: RemovalQuery,
+) -> Result<DescribeClusterMirrorsResponse, OperateError> {
+    let request = DescribeClusterMirrorsRequest {
+        mirror_names: vec![Arc::clone(&query.mirror_name)],
+        removal_queries: vec![query],
+        ..DescribeClusterMirrorsRequest::default()
+    };
+    let response = server.call(&request).await?;
+    refused(&response)?;
+    Ok(response)
+}
+
+impl Previewer {
+    /// Finds such a process; `None` if the mirror removes nothing. `starts` is true if the command makes paused or stopped topics mirror.
+    pub(super) async fn find(
+        args: &ServerArgs,
+        mirror: &str,
+        starts: bool,
+    ) -> Result<Option<Self>, OperateError> {
+        let limit = args.timeout.mul_f64(0.75).min(LONGEST);
+        let query = RemovalQuery {
+            mirror_name: mirror.into(),
+            topic_names: Vec::new(),
+            starts,
+            timeout_ms: i32::try_from(limit.as_millis()).unwrap_or(i32::MAX),
+        };
+        let mut server = Server::connect(args).await?;
+        let mut first = ask(&server, query.clone()).await?;
+        let mut found = first.removals.pop();
+        let others = first.members.iter();
+        let mut others = others.filter(|member| first.answering.as_ref() != Some(&member.sidecar));
+        // A process answers only for the mirrors of its own configuration.
+        while found.is_none()
+            && let Some(member) = others.next()
+        {
+            let args = ServerArgs {
+                server: address_of(member),
+                ..args.clone()
+            };
+            if let Ok(other) = Server::connect(&args).await
+                && let Ok(mut response) = ask(&other, query.clone()).await
+            {
+                (server, found) = (other, response.removals.pop());
+            }
+        }
+        Ok(found.filter(|found| found.may_remove).map(|found| Self {
+            server,
+            query,
+            rescue: found.rescue,
+        }))
+    }
+
+    /// The removals of these topics. If no topic of a request can be compared, the remaining topics are not asked for.
+    pub(super) async fn removals(&self, topics: &[Arc<str>]) -> MirrorRemovals {
+        let mut all = Vec::new();
+        let mut failure: Option<Arc<str>> = None;
+        for some in topics.chunks(AT_ONCE) {
+            let found = match &failure {
+                Some(reason) => Err(Arc::clone(reason)),
+                None => self.of(some).await,
+            };
+            let found = found.unwrap_or_else(|reason| {
+                let unknown = |name: &Arc<str>| TopicRemoval {
+                    topic_name: Arc::clone(name),
+                    reason: Arc::clone(&reason),
+                    ..TopicRemoval::default()
+                };
+                some.iter().map(unknown).collect()
+            });
+            if found.len() == some.len() && !found.iter().any(is_known) {
+                failure = found.first().map(|topic| Arc::clone(&topic.reason));
+            }
+            all.extend(found);
+        }
+        MirrorRemovals {
+            mirror_name: Arc::clone(&self.query.mirror_name),
+            may_remove: true,
+            rescue: self.rescue,
+            topics: all,
+        }
+    }
+
+    async fn of(&self, topics: &[Arc<str>]) -> Result<Vec<TopicRemoval>, Arc<str>> {
+        let query = RemovalQuery {
+            topic_names: topics.to_vec(),
+            ..self.query.clone()
+        };
+        // The further lines of an error are advice about commands that change something.
+        let first_line = |error: OperateError| {
+            Arc::<str>::from(error.to_string().lines().next().unwrap_or_default())
+        };
+        let mut response = ask(&self.server, query).await.map_err(first_line)?;
+        let found = response.removals.pop().map(|found| found.topics);
+        found.ok_or_else(|| "the process does not have the mirror any more".into())
+    }
+}
+
+/// False if both logs could not be compared.
+pub(super) fn is_known(topic: &TopicRemoval) -> bool {
+    topic.records >= 0
+}
+
+/// A paragraph for each topic; empty if nothing is removed.
+pub(super) fn in_words(removals: &MirrorRemovals, dry_run: bool) -> String {
+    let will = if dry_run { "would" } else { "will" };
+    let records = |count: i64| format!("{count} record{}", if count == 1 { "" } else { "s" });
+    let mut lines = Vec::new();
+    for topic in &removals.topics {
+        let name = &topic.topic_name;
+        if !is_known(topic) {
+            lines.push(format!(
+                "{name}: truemirror {will} DELETE an unknown number of records if the destination topic differs from its source"
+            ));
+            lines.push(format!("  the comparison has failed: {}", topic.reason));
+            lines.push("  truemirror plan compares without a time limit".to_owned());
+            continue;
+        }
+        let at_most = if topic.is_exact { "" } else { "at most " };
+        let amount = format!("{at_most}{}", records(topic.records));
+        lines.push(match topic.cuts.is_empty() {
+            true => format!("{name}: truemirror {will} DELETE the destination topic with {amount}, and copy it again"),
+            false => format!("{name}: truemirror {will} REMOVE {amount} from the end of the destination topic"),
+        });
+        lines.push(format!("  {}", topic.reason));
+        lines.extend(topic.cuts.iter().map(|cut| {
+            let (from, last) = (cut.from_offset, cut.end_offset.saturating_sub(1));
+            format!(
+                "  partition {}: {} from offset {from} to {last}",
+                cut.partition_index,
+                records(cut.records)
+            )
+        }));
+        let only_here = records(topic.only_at_destination);
+        lines.push(match (topic.only_at_destination, removals.rescue) {
+            (0, _) => "  no record exists only at the destination".to_owned(),
+            (_, true) => {
+                format!("  only at the destination: {only_here}, saved in a rescue topic first")
+            }
+            (_, false) => format!("  only at the destination: {only_here}, LOST (rescue = false)"),
+        });
+        let obstacles = topic.obstacles.iter();
+        lines.extend(
+            obstacles
+                .map(|words| format!("  nothing is removed until this obstacle is gone: {words}")),
+        );
+    }
+    lines.iter().flat_map(|line| [line, "\n"]).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::wire::mirror_rpc::PartitionCut;
+
+    #[test]
+    fn a_cut_a_deletion_and_a_failed_comparison_in_words() {
+        let topic = |name: &str, records, is_exact| TopicRemoval {
+            topic_name: name.into(),
+            reason: "the reason".into(),
+            records,
+            is_exact,
+            only_at_destination: 1,
+            ..TopicRemoval::default()
+        };
+        let cut = TopicRemoval {
+            cuts: vec![PartitionCut {
+                partition_index: 2,
+                from_offset: 10,
+                end_offset: 13,
+                records: 3,
+            }],
+            obstacles: vec!["a right".into()],
+            ..topic("a", 3, true)
+        };
+        let removals = MirrorRemovals {
+            topics: vec![cut, topic("b", 900, false), topic("c", -1, false)],
+            ..MirrorRemovals::default()
+        };
+        let wanted = "\
+a: truemirror would REMOVE 3 records from the end of the destination topic
+  the reason
+  partition 2: 3 records from offset 10 to 12
+  only at the destination: 1 record, LOST (rescue = false)
+  nothing is removed until this obstacle is gone: a right
+b: truemirror would DELETE the destination topic with at most 900 records, and copy it again
+  the reason
+  only at the destination: 1 record, LOST (rescue = false)
+c: truemirror would DELETE an unknown number of records if the destination topic differs from its source
+  the comparison has failed: the reason
+  truemirror plan compares without a time limit
+";
+        assert_eq!(in_words(&removals, true), wanted);
+    }
+}

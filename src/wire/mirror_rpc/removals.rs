@@ -1,0 +1,67 @@
+//! The part of DescribeClusterMirrors that shows the records which a command would remove. All of it is ours. Must not decide anything.
+
+use std::sync::Arc;
+
+use crate::wire::schema::wire_struct;
+
+wire_struct! {
+    /// An element: the topics of a mirror whose removals are wanted.
+    pub struct RemovalQuery {
+        /// The mirror name.
+        mirror_name: Arc<str> [0..],
+        /// The topics. Without topics the answer says only whether the mirror removes records at all.
+        topic_names: Vec<Arc<str>> [0..],
+        /// True if the command also makes paused or stopped topics mirror.
+        starts: bool [0..],
+        /// How long the comparison may take, in milliseconds.
+        timeout_ms: i32 [0..],
+    }
+}
+
+wire_struct! {
+    /// An element: the removals of one mirror.
+    pub struct MirrorRemovals {
+        /// The mirror name.
+        mirror_name: Arc<str> [0..],
+        /// False with `on_divergence = "fail"`.
+        may_remove: bool [0..],
+        /// True if the records that only the destination has are saved first.
+        rescue: bool [0..],
+        /// The topics that would lose records, or whose comparison has failed.
+        topics: Vec<TopicRemoval> [0..],
+    }
+}
+
+wire_struct! {
+    /// An element: the records that one destination topic would lose.
+    pub struct TopicRemoval {
+        /// The topic name.
+        topic_name: Arc<str> [0..],
+        /// The first difference from the source, or the error of the comparison.
+        reason: Arc<str> [0..],
+        /// The number of removed records; -1 if the comparison has failed.
+        records: i64 [0..] = -1,
+        /// False if `records` is an upper limit.
+        is_exact: bool [0..],
+        /// The number of removed records that the source does not have.
+        only_at_destination: i64 [0..] = -1,
+        /// The partitions that are cut; empty if the topic is deleted.
+        cuts: Vec<PartitionCut> [0..],
+        /// The reasons why nothing is removed yet, each with its remedy.
+        obstacles: Vec<Arc<str>> [0..],
+    }
+}
+
+wire_struct! {
+    /// An element: the end of one log that would be removed.
+    pub struct PartitionCut {
+        /// The partition.
+        partition_index: i32 [0..],
+        /// The first removed offset.
+        from_offset: i64 [0..],
+        /// The next offset of the log now.
+        end_offset: i64 [0..],
+        /// The number of records in between.
+        records: i64 [0..],
+    }
+}
