@@ -14,7 +14,7 @@ use tracing::{error, info, warn};
 use super::view::MirrorView;
 use super::{AppError, cluster, secured, wall_clock_ms};
 use crate::config::{self, Changes, Config, NameFilter};
-use crate::coordinator::{Handle, MirrorWork};
+use crate::coordinator::{Handle, MirrorWork, Upstream};
 use crate::domain::address::Address;
 use crate::domain::append::DRAIN;
 use crate::domain::assign::STATE_TOPIC;
@@ -28,13 +28,15 @@ use crate::metrics::Metrics;
 use crate::mirror::report::cluster_status;
 use crate::mirror::{self, MirrorParts};
 use crate::server::ConfiguredMirror;
+use crate::sync::configs::ConfigSync;
 use crate::sync::context::MirrorContext;
 use crate::sync::forecast::Forecaster;
 use crate::sync::groups::{self, LastRound};
 use crate::sync::jobs::Jobs;
+use crate::sync::listing::Lister;
 use crate::sync::read_only::{self, ReadOnly};
 use crate::sync::topics::{self, TopicsOptions};
-use crate::sync::{acls, configs, group_configs, quotas};
+use crate::sync::{acls, group_configs, quotas};
 use crate::takeover::Takeover;
 
 /// Shared by all mirrors.
@@ -189,7 +191,7 @@ impl Mirrors {
         Ok(())
     }
 
-    /// Remembers the old topic filters of changed mirrors, because topics that a new filter leaves out are stopped. Removing a mirror stops
+    /// Remembers the old topic filters of changed mirrors, because topics that a new filter leaves out may be stopped. Removing a mirror stops
     /// no topics, even if the mirror returns later.
     fn remember_filters(&mut self, changes: &Changes) {
         for name in &changes.removed {
@@ -314,6 +316,18 @@ impl Mirrors {
             stop: stop.clone(),
         };
         let copied_groups = mirror.groups.sync.then(|| mirror.groups.filter.clone());
+        let lister = Lister {
+            context: context.clone(),
+            filter: mirror.topics.filter.clone(),
+            on_divergence: mirror.policy.on_divergence,
+        };
+        let upstream = Upstream::default();
+        let configs = ConfigSync {
+            context: context.clone(),
+            exclude: mirror.topics.config_exclude.clone(),
+            hold: hold.clone(),
+            upstream: upstream.clone(),
+        };
         let view = MirrorView {
             topics: topics.clone(),
             status: shown,
@@ -326,7 +340,9 @@ impl Mirrors {
             destination_contact,
             destination: destination.clone(),
             jobs,
-            forecaster: Forecaster::new(context.clone(), copied_groups, mirror.fetch.max_wait),
+            forecaster: Forecaster::listing(lister.clone(), copied_groups, mirror.fetch.max_wait),
+            lister,
+            configs: configs.clone(),
         };
         let groups = mirror.groups.sync.then(LastRound::channel);
         let (last_round, last_rounds) = groups.unzip();
@@ -364,9 +380,7 @@ impl Mirrors {
                 interval,
             )));
         }
-        let exclude = mirror.topics.config_exclude.clone();
-        let equalizing = configs::run(context.clone(), exclude, hold.clone());
-        around.push(Box::pin(equalizing));
+        around.push(Box::pin(configs.run()));
         // Runs also with read_only = "detect", to remove ACLs of an earlier configuration.
         around.push(Box::pin(read_only::run(read_only)));
         if !mirror.acls.is_empty() {
@@ -376,7 +390,8 @@ impl Mirrors {
             let client_id = connection.client_id.as_str().into();
             around.push(Box::pin(quotas::run(context.clone(), client_id)));
         }
-        let preparing = topics::run(context, options, sets, hold_wanted);
+        let more = (upstream, mirror.topics.on_unselected);
+        let preparing = topics::run_with(context, options, more, sets, hold_wanted);
         let copying = mirror::run(MirrorParts {
             config: mirror.clone(),
             memory_bytes: Arc::clone(&self.memory_share),

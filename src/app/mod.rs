@@ -21,7 +21,7 @@ use tracing::{error, info};
 
 use self::mirrors::{Mirrors, Shared};
 use self::reload::Reload;
-use self::view::{MirrorView, View};
+use self::view::{MirrorView, MirrorViews, View};
 use crate::config::{Config, Connection, Http, Listener, Security};
 use crate::coordinator::{CoordinatorParts, Coordinators, Handle, Sharing, StateTopic};
 use crate::domain::assign::offers::Offer;
@@ -411,6 +411,7 @@ fn service(
     states: &Handle,
     status: http::StatusSource,
 ) -> MirrorService {
+    let sources = Arc::new(MirrorViews(views.clone()));
     let forecasts = {
         let views = views.clone();
         Forecasts::new(move |mirror| {
@@ -439,6 +440,7 @@ fn service(
         Arc::clone(&identity.sidecar_id),
         forecasts,
     )
+    .with_sources(sources)
 }
 
 fn member(one: &Identity) -> MirrorMember {

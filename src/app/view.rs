@@ -4,12 +4,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::future::join_all;
+use futures::FutureExt;
+use futures::future::{BoxFuture, join_all};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
 use crate::config::Config;
 use crate::coordinator::{Handle, MirrorWork, ReadModel};
+use crate::domain::additions::Listing;
 use crate::domain::address::Address;
 use crate::domain::desired::TopicSet;
 use crate::domain::error_chain::chain;
@@ -26,9 +28,11 @@ use crate::kafka::group::{GroupHandle, Identity, Membership, boot_time};
 use crate::kafka::peer::Peers;
 use crate::metrics::Metrics;
 use crate::mirror::report::cluster_status;
-use crate::server::ConfiguredMirror;
+use crate::server::{ConfiguredMirror, Sources};
+use crate::sync::configs::ConfigSync;
 use crate::sync::forecast::Forecaster;
 use crate::sync::jobs::Jobs;
+use crate::sync::listing::Lister;
 use crate::wire::mirror_rpc::DescribeClusterMirrorsRequest;
 
 /// Time limit for the connection to another process, and for its answer. The status page waits meanwhile.
@@ -45,6 +49,8 @@ pub(super) struct MirrorView {
     pub(super) destination: Cluster,
     pub(super) jobs: Arc<Jobs>,
     pub(super) forecaster: Forecaster,
+    pub(super) lister: Lister,
+    pub(super) configs: ConfigSync,
 }
 
 impl MirrorView {
@@ -54,6 +60,33 @@ impl MirrorView {
             topics: self.topics.clone(),
             destination: self.destination.clone(),
         }
+    }
+}
+
+/// The views of all mirrors.
+pub(super) struct MirrorViews(pub(super) watch::Receiver<Arc<[MirrorView]>>);
+
+impl MirrorViews {
+    fn of(&self, mirror: &str) -> Option<MirrorView> {
+        let views = self.0.borrow();
+        let view = views.iter().find(|view| *view.configured.name == *mirror);
+        view.cloned()
+    }
+}
+
+impl Sources for MirrorViews {
+    fn list(&self, mirror: &str) -> Option<BoxFuture<'static, Listing>> {
+        let lister = self.of(mirror)?.lister;
+        Some(async move { lister.list().await }.boxed())
+    }
+
+    fn copy_configs(&self, mirror: &str, topics: BTreeSet<Arc<str>>) -> BoxFuture<'static, ()> {
+        let configs = self.of(mirror).map(|view| view.configs);
+        Box::pin(async move {
+            if let Some(configs) = configs {
+                configs.last_round(&topics).await;
+            }
+        })
     }
 }
 

@@ -34,8 +34,10 @@ pub mod messages;
 mod model;
 mod partitions;
 mod sharing;
+mod stops;
 mod tail;
 mod topic;
+mod upstream;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
@@ -63,6 +65,7 @@ pub use self::sharing::{MirrorWork, Sharing};
 use self::tail::{PANIC_PAUSE, Tail};
 use self::topic::TopicIds;
 pub use self::topic::{StateTopic, StateTopicError};
+pub(crate) use self::upstream::Upstream;
 use crate::domain::assign::STATE_TOPIC;
 use crate::domain::error_chain::chain;
 use crate::domain::route;

@@ -2,6 +2,7 @@
 
 pub mod aborted;
 pub mod acls;
+pub(crate) mod additions;
 pub mod address;
 pub mod align;
 pub mod append;

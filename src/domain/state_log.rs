@@ -290,9 +290,31 @@ pub struct TopicValue {
     pub rescue_is_open: bool,
     /// The number of partitions when the mirror began to copy into this destination topic.
     pub first_partitions: Option<i32>,
+    /// The stop first copies what the source has added. No partition of the topic becomes STOPPED before.
+    pub stop_adds: Option<Addition>,
+}
+
+/// What the source added shortly before a stop.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Addition {
+    /// Partitions of a recorded topic.
+    Partitions,
+    /// The whole topic. Only the stop has recorded it.
+    Topic,
 }
 
 impl TopicValue {
+    /// The desired state of a partition with this recorded state. While a stop waits for additions, partitions without a copy go on.
+    pub(crate) fn desired_of(&self, recorded: PartitionState) -> DesiredState {
+        match (self.stop_adds, recorded) {
+            (
+                Some(_),
+                PartitionState::Unknown | PartitionState::LogTruncation | PartitionState::Failed,
+            ) => DesiredState::Mirroring,
+            _ => self.desired,
+        }
+    }
+
     /// True while the topic is mirrored, and its configs are held or soon will be.
     pub fn is_held(&self) -> bool {
         self.desired == DesiredState::Mirroring
@@ -311,7 +333,7 @@ impl TopicValue {
     /// True for a stopped topic that still has held configs or the ACL that denies Write.
     pub fn is_to_be_given_back(&self) -> bool {
         let is_ours = !self.restored_configs.is_empty() || self.write_denied;
-        self.desired == DesiredState::Stopped && is_ours
+        self.desired == DesiredState::Stopped && is_ours && self.stop_adds.is_none()
     }
 
     /// True while truemirror may deny Write to the topic: the topic is held or already has our ACL, and is not stopped.
@@ -325,6 +347,7 @@ impl TopicValue {
         self.desired != DesiredState::Stopped
             || !self.restored_configs.is_empty()
             || self.recreating.is_some()
+            || self.stop_adds.is_some()
             || self.write_denied
     }
 

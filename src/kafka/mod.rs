@@ -33,6 +33,7 @@ pub(crate) mod random;
 pub mod read_error;
 mod refusals;
 pub mod share_offsets;
+pub(crate) mod source_topic;
 pub mod tail;
 mod token_command;
 pub mod visible;

@@ -54,14 +54,16 @@ impl Mirror {
             .collect();
         for (name, key) in keys {
             let topic = topics.get(&name.topic);
-            let wish = topic.map_or_else(Wish::default, |topic| Wish {
-                desired: topic.desired,
-                recreating: topic.recreating,
-                write_denied: topic.write_denied,
-            });
             let found = model.partition(&MirrorPartition {
                 mirror: Arc::clone(&self.mirror),
                 partition: name,
+            });
+            let state = found.as_ref().map(|found| found.state).unwrap_or_default();
+            let wish = topic.map_or_else(Wish::default, |topic| Wish {
+                desired: topic.desired_of(state),
+                recreating: topic.recreating,
+                write_denied: topic.write_denied,
+                stop_waits: topic.stop_adds.is_some(),
             });
             let Some(partition) = self.partitions.get_mut(&key) else {
                 continue;

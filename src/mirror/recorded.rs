@@ -14,6 +14,8 @@ pub(super) struct Wish {
     pub(super) recreating: Option<TopicId>,
     /// An ACL denies writes to the topic.
     pub(super) write_denied: bool,
+    /// The stop of the topic waits for new partitions of the source.
+    pub(super) stop_waits: bool,
 }
 
 /// A partition's state in the state topic, as far as this process knows it, and the next write.

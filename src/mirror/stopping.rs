@@ -171,7 +171,9 @@ impl Mirror {
             high_watermark: partition.logs.destination_high_watermark,
             may_decide: self.ownership.holds(&partition.name),
             is_same_topic: sight(partition.destination_topic_id, Some(found), 0) == Sight::Same,
-            may_write: recorded.value.state == PartitionState::Stopping && recorded.is_settled(),
+            may_write: recorded.value.state == PartitionState::Stopping
+                && recorded.is_settled()
+                && !partition.wish.is_some_and(|wish| wish.stop_waits),
         })
     }
 

@@ -27,7 +27,7 @@ fn failure(code: ErrorCode, words: impl fmt::Display) -> Failure {
     (code, Some(words.to_string().into()))
 }
 
-fn topic_result(name: Arc<str>, outcome: Result<(), Failure>) -> MirrorTopicResult {
+pub(super) fn topic_result(name: Arc<str>, outcome: Result<(), Failure>) -> MirrorTopicResult {
     let (error_code, error_message) = outcome.err().unwrap_or((ErrorCode::NONE, None));
     MirrorTopicResult {
         name,
@@ -58,6 +58,21 @@ fn names(topics: &[MirrorTopicName]) -> Vec<Arc<str>> {
 
 /// The validation offset of a request that another sidecar has forwarded without a check of its own.
 const PASSED_ON: i64 = i64::MAX;
+
+/// The offset at which the sender has checked the request. An operator names none, and means the topic as it is now.
+pub(super) fn seen_offset(request: &impl ForMirror) -> Option<i64> {
+    Some(request.validation_offset()).filter(|seen| (0..PASSED_ON).contains(seen))
+}
+
+pub(super) fn matcher(patterns: &[Arc<str>]) -> Result<NamePatterns, Failure> {
+    let mut matcher = NamePatterns::default();
+    for pattern in patterns {
+        matcher
+            .push(pattern)
+            .map_err(|error| failure(ErrorCode::INVALID_REGULAR_EXPRESSION, error))?;
+    }
+    Ok(matcher)
+}
 
 /// A request that a mirror's coordinator decides.
 pub(super) trait ForMirror: Request + Clone {
@@ -120,7 +135,7 @@ impl MirrorService {
     }
 
     /// Checks that the configuration or the state topic has this mirror.
-    fn known(&self, mirror: &Arc<str>) -> Result<(), Failure> {
+    pub(super) fn known(&self, mirror: &Arc<str>) -> Result<(), Failure> {
         let model = self.inner.states.model();
         if !model.is_loaded() {
             return Err(unavailable(Unavailable::Loading));
@@ -141,9 +156,7 @@ impl MirrorService {
     ) -> Result<Vec<MirrorTopicResult>, Failure> {
         let mirror = Arc::clone(request.mirror());
         self.known(&mirror)?;
-        // An operator means the topic as it is now, even if a sidecar has just written its state.
-        let seen = request.validation_offset();
-        let seen = (0..PASSED_ON).contains(&seen).then_some(seen);
+        let seen = seen_offset(request);
         let dry_run = request.dry_run();
         let answers = self
             .inner
@@ -210,12 +223,7 @@ impl MirrorService {
         more: Vec<Arc<str>>,
     ) -> Result<Vec<Arc<str>>, Failure> {
         let mut all: BTreeSet<Arc<str>> = names.into_iter().collect();
-        let mut matcher = NamePatterns::default();
-        for pattern in patterns {
-            matcher
-                .push(pattern)
-                .map_err(|error| failure(ErrorCode::INVALID_REGULAR_EXPRESSION, error))?;
-        }
+        let matcher = matcher(patterns)?;
         if !patterns.is_empty() {
             let known = self.inner.states.model().topics(mirror);
             let known = known.into_keys().chain(more);
@@ -296,15 +304,6 @@ impl MirrorService {
         }
         results.sort_by(|one, other| one.name.cmp(&other.name));
         Ok(results)
-    }
-
-    pub(super) async fn stop(
-        &self,
-        request: StopMirrorTopicsRequest,
-    ) -> Result<Vec<MirrorTopicResult>, Failure> {
-        let (mirror, named) = (&request.mirror_name, names(&request.topics));
-        let topics = self.matching(mirror, named, &request.patterns, Vec::new())?;
-        self.change(&request, topics, TopicChange::Stop).await
     }
 
     fn mirrored_by_another(&self, mirror: &Arc<str>, topic: &Arc<str>) -> Option<Arc<str>> {

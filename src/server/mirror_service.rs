@@ -4,6 +4,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use super::forecast::Forecasts;
+use super::stop::Sources;
 use crate::config::NameFilter;
 use crate::coordinator::Handle;
 use crate::domain::status::Status;
@@ -33,6 +34,7 @@ pub type MembersSource = Arc<dyn Fn() -> Vec<MirrorMember> + Send + Sync>;
 #[derive(Clone)]
 pub struct MirrorService {
     pub(super) inner: Arc<Inner>,
+    pub(super) sources: Option<Arc<dyn Sources>>,
 }
 
 pub(super) struct Inner {
@@ -72,6 +74,15 @@ impl MirrorService {
         };
         Self {
             inner: Arc::new(inner),
+            sources: None,
+        }
+    }
+
+    /// Lets a stop list the source of its mirror first.
+    pub(crate) fn with_sources(self, sources: Arc<dyn Sources>) -> Self {
+        Self {
+            sources: Some(sources),
+            ..self
         }
     }
 

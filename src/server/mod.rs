@@ -16,6 +16,7 @@ mod mirror_service;
 mod rejection;
 mod service;
 mod show;
+mod stop;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -37,6 +38,7 @@ pub use self::mirror_service::{
 };
 use self::rejection::{Complaints, Rejection};
 pub use self::service::Service;
+pub(crate) use self::stop::Sources;
 use crate::config::Limits;
 use crate::host::{Listener, Stream};
 use crate::metrics::Metrics;

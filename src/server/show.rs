@@ -16,6 +16,9 @@ use crate::wire::mirror_rpc::{
     DescribedMirrorTopic, HeldConfig,
 };
 
+const UNSELECTED: &str = "mirror.topics does not select the topic, so nothing is copied and the copy stays read-only; select it \
+                          again, or stop it";
+
 impl MirrorService {
     pub(super) fn describe(&self, request: &DescribeClusterMirrorsRequest) -> Vec<DescribedMirror> {
         let model = self.inner.states.model();
@@ -66,7 +69,14 @@ impl MirrorService {
             partitions.insert(key, described);
         }
         let mut topics: BTreeMap<Arc<str>, Vec<DescribedMirrorPartition>> = BTreeMap::new();
+        let filter = self.configured(&name).map(|mirror| mirror.filter);
         for (key, mut partition) in partitions {
+            let topic = desired.get(&key.topic);
+            if topic.is_some_and(|topic| topic.desired != DesiredState::Stopped)
+                && filter.as_ref().is_some_and(|one| !one.matches(&key.topic))
+            {
+                partition.error_message = Some(UNSELECTED.into());
+            }
             partition.error_message = partition
                 .error_message
                 .map(|reason| with_command(&reason, &name, &key.topic).into());

@@ -14,10 +14,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::mpsc;
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout};
 use tracing::{debug, info, warn};
 
 use crate::config::NamePatterns;
+use crate::coordinator::Upstream;
 use crate::domain::desired::{
     Hold, TopicGate, TopicSet, Values, Wanted, held_configs, is_copied, tombstones_kept,
 };
@@ -29,9 +30,10 @@ use crate::domain::topic_configs::{
 use crate::domain::types::TopicId;
 use crate::kafka::admin::{
     ConfigSource, Configs, Refusal, describe_configs, describe_some_configs, effective, passes,
-    to_be_copied, topic_configs,
+    topic_configs,
 };
 use crate::kafka::cluster::{Cluster, Lane, Side};
+use crate::kafka::source_topic::SourceTopic;
 use crate::sync::altering::{Altered, alter};
 use crate::sync::context::MirrorContext;
 use crate::sync::jobs::RoundError;
@@ -45,6 +47,9 @@ const TOPICS_AT_ONCE: usize = 200;
 
 /// Pause between checks of the retention of held topics. Brokers delete expired records every few minutes.
 const WATCHED_EVERY: Duration = Duration::from_secs(2);
+
+/// The deadline of the round before a stop. The stop waits for it.
+const LAST_ROUND: Duration = Duration::from_secs(2);
 
 /// The deadline of a round, in request timeouts.
 const ANSWERS: u32 = 5;
@@ -66,26 +71,70 @@ const REMEDY: &str = "name the key in mirror.topics.config_exclude, or allow it 
 /// Keeps configs equal until the mirror stops, except keys that fit `exclude`. Sends a topic through `hold` if it must be held with other
 /// values.
 pub async fn run(context: MirrorContext, exclude: NamePatterns, hold: mpsc::Sender<Arc<str>>) {
-    let schedule = Schedule {
-        interval: context.refresh_interval.min(WATCHED_EVERY),
-        deadline: context.request_timeout.saturating_mul(ANSWERS),
-    };
-    let job = Job {
-        context: context.clone(),
+    let configs = ConfigSync {
+        context,
         exclude,
         hold,
-        ledger: Ledger::default(),
-        begun: Instant::now(),
-        next: Instant::now(),
-        put_back: BTreeMap::new(),
+        upstream: Upstream::default(),
     };
-    rounds(&context, JobName::Configs, schedule, job).await;
+    configs.run().await;
+}
+
+/// Copies the topic configs of one mirror. Cheap to clone.
+#[derive(Clone, Debug)]
+pub(crate) struct ConfigSync {
+    pub(crate) context: MirrorContext,
+    pub(crate) exclude: NamePatterns,
+    pub(crate) hold: mpsc::Sender<Arc<str>>,
+    pub(crate) upstream: Upstream,
+}
+
+impl ConfigSync {
+    /// See [`run`].
+    pub(crate) async fn run(self) {
+        let context = self.context.clone();
+        let schedule = Schedule {
+            interval: context.refresh_interval.min(WATCHED_EVERY),
+            deadline: context.request_timeout.saturating_mul(ANSWERS),
+        };
+        rounds(&context, JobName::Configs, schedule, self.job(false)).await;
+    }
+
+    /// Copies the configs of these topics right before their stop. After a failure the topics get the configs of the last round.
+    pub(crate) async fn last_round(self, topics: &BTreeSet<Arc<str>>) {
+        let mut job = self.job(true);
+        let set = Arc::clone(&job.context.topics.borrow());
+        let mut held = job.held(&set);
+        held.retain(|topic, _| topics.contains(topic));
+        let outcome = timeout(LAST_ROUND, job.keep_equal(held)).await;
+        debug!(mirror = %job.context.mirror, ?outcome, "topic configs compared before a stop");
+    }
+
+    fn job(self, is_last: bool) -> Job {
+        Job {
+            context: self.context,
+            exclude: self.exclude,
+            hold: self.hold,
+            upstream: self.upstream,
+            upstream_version: None,
+            is_last,
+            ledger: Ledger::default(),
+            begun: Instant::now(),
+            next: Instant::now(),
+            put_back: BTreeMap::new(),
+        }
+    }
 }
 
 struct Job {
     context: MirrorContext,
     exclude: NamePatterns,
     hold: mpsc::Sender<Arc<str>>,
+    upstream: Upstream,
+    /// The version of the source's state topic at the last round.
+    upstream_version: Option<u64>,
+    /// The topics are stopped after this round. The regular rounds have reported the configs that the destination refuses.
+    is_last: bool,
     ledger: Ledger,
     /// The ledger counts its times from here.
     begun: Instant,
@@ -137,7 +186,8 @@ impl Round for Job {
         // Forget topics that are paused or stopped, with the configs that were refused for them.
         self.ledger.retain(|topic| held.contains_key(topic));
         self.put_back.retain(|topic, _| held.contains_key(topic));
-        if Instant::now() < self.next {
+        let upstream_version = self.upstream.version();
+        if Instant::now() < self.next && upstream_version == self.upstream_version {
             if let Err(error) = self.watch_retention(held.keys()).await {
                 debug!(mirror = %self.context.mirror, error, "the retention of the copies is looked at again later");
             }
@@ -150,8 +200,10 @@ impl Round for Job {
         }
         // The source's contact reports an unreachable source.
         if !self.context.source_contact.view().reachable {
+            self.upstream_version = upstream_version;
             return None;
         }
+        self.upstream_version = upstream_version;
         let outcome = self.keep_equal(held).await;
         self.next = Instant::now() + self.context.refresh_interval;
         let refused = self.ledger.words();
@@ -233,7 +285,7 @@ impl Job {
                 mirror = %self.context.mirror, %topic, %found,
                 "another program changes the retention of this mirrored topic again and again, and truemirror sets it back. In between, \
                  the destination may delete records that the source has. Exclude the topic from that program until truemirror stop: \
-                 annotate Strimzi's KafkaTopic with strimzi.io/pause-reconciliation=true, or remove the topic from Terraform or \
+                 annotate Strimzi's KafkaTopic with strimzi.io/managed=false, or remove the topic from Terraform or \
                  from the script"
             );
         }
@@ -276,16 +328,23 @@ impl Job {
         let names: Vec<Arc<str>> = held.keys().cloned().collect();
         let mut due = Due::default();
         for names in names.chunks(TOPICS_AT_ONCE) {
+            let upstream = self.upstream.clone();
+            let restored = |topic: &Arc<str>| {
+                let source_topic_id = held.get(topic).map(|known| known.topic_ids.0);
+                upstream.restored(topic, source_topic_id.unwrap_or_default())
+            };
+            let before: Vec<_> = names.iter().map(restored).collect();
             let (there, here) = futures::join!(
                 self.describe(&self.context.source, names),
                 self.describe(&self.context.destination, names),
             );
             let mut there = self.readable(Side::Source, there?, &mut due);
             let mut here = self.readable(Side::Destination, here?, &mut due);
-            for topic in names {
+            for (topic, before) in names.iter().zip(before) {
                 if let (Some(there), Some(here), Some(known)) =
                     (there.remove(topic), here.remove(topic), held.get(topic))
                 {
+                    let there = SourceTopic::new(there, &[before, restored(topic)].concat());
                     self.compare(topic, &there, &here, known, &mut due);
                 }
             }
@@ -367,20 +426,19 @@ impl Job {
     fn compare(
         &mut self,
         topic: &Arc<str>,
-        there: &Configs,
+        there: &SourceTopic,
         here: &Configs,
         known: &Held,
         due: &mut Due,
     ) {
         self.expires(topic, &effective(here));
         let exclude = |key: &str| self.exclude.matches(key);
-        let there = &to_be_copied(there, here);
-        let (source, destination) = (topic_configs(there), topic_configs(here));
+        let (source, destination) = (there.configs(here), topic_configs(here));
         let held = held_configs(&source.effective, &destination.effective);
         let is_held_anew = is_to_be_held_anew(&source, &destination, &known.restored, exclude)
             || tombstones_kept(&source.effective) != known.hold.tombstones_kept;
-        let (source, destination) = (own(there), own(here));
-        if is_held_anew {
+        let (source, destination) = (own(&there.to_be_copied(here)), own(here));
+        if is_held_anew && !self.is_last {
             // Holding the topic also writes down the configs to restore.
             due.held_anew.push(Arc::clone(topic));
         } else if let Some(restored) = renewed(&known.restored, &source, exclude) {
@@ -449,6 +507,9 @@ impl Job {
     }
 
     fn say_refused(&self, topic: &str, (key, value): &Wanted, reason: &str) {
+        if self.is_last {
+            return;
+        }
         warn!(
             mirror = %self.context.mirror,
             topic,

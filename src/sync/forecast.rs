@@ -1,9 +1,9 @@
 //! Asks both clusters what a failover would lose if the source died now. Any process can answer for a whole mirror. Must not change
 //! anything, and not decide what counts as lost: `domain::forecast` does.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::fmt;
-use std::ops::Range;
+use std::ops::{Range, RangeInclusive};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -13,14 +13,17 @@ use tokio::time::{Instant, timeout, timeout_at};
 use tracing::debug;
 
 use super::context::MirrorContext;
+use super::listing::Lister;
+use super::unmatched::{Log, Overlap};
 use crate::config::NameFilter;
 use crate::domain::error_chain::chain;
 use crate::domain::forecast::{
     Batch, Count, Forecast, Loss, Open, Repeat, StopTime, Tail, repeated,
 };
-use crate::domain::state::PartitionState;
+use crate::domain::recreate::OnDivergence;
+use crate::domain::state::{DesiredState, PartitionState};
 use crate::domain::types::{BrokerId, LeaderEpoch, TopicId, TopicPartition};
-use crate::kafka::cluster::{Cluster, Lane, Topics};
+use crate::kafka::cluster::{Cluster, Lane, Metadata, Topics};
 use crate::kafka::group_offsets::{
     BrokerGroups, GroupCallError, GroupOffsets, Logs, coordinators, logs, read_groups,
     read_offsets_at,
@@ -34,6 +37,9 @@ const PATIENCE: Duration = Duration::from_secs(5);
 /// The time limit for counting the records of all partitions.
 const COUNTING: Duration = Duration::from_secs(10);
 
+/// The part of this time for comparing partitions that are MIRRORING. Their owners notice a changed source by themselves.
+const COMPARING: Duration = Duration::from_secs(3);
+
 /// Longer tails are not read: their records are counted by their offsets.
 const COUNTED_OFFSETS: i64 = 100_000;
 
@@ -43,7 +49,7 @@ const READ_AT_ONCE: usize = 8;
 /// Makes forecasts for one mirror. Cheap to clone.
 #[derive(Clone)]
 pub struct Forecaster {
-    context: MirrorContext,
+    lister: Lister,
     /// The groups that are copied; `None` if groups are not copied.
     groups: Option<NameFilter>,
     long_poll: Duration,
@@ -51,14 +57,21 @@ pub struct Forecaster {
 
 impl fmt::Debug for Forecaster {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.context.fmt(f)
+        self.lister.context.fmt(f)
     }
 }
+
+/// The partitions of a forecast, with their recorded states.
+type Partitions = BTreeMap<TopicPartition, PartitionState>;
 
 /// The offsets behind the copy of one partition.
 struct Behind {
     partition: TopicPartition,
     topic_id: TopicId,
+    state: PartitionState,
+    /// The start and the end of the copy; `None` if the destination does not have the partition.
+    copy: Option<RangeInclusive<i64>>,
+    source_start_offset: i64,
     /// From the end of the copy to the source's high watermark.
     range: Range<i64>,
     last_stable_offset: i64,
@@ -67,8 +80,18 @@ struct Behind {
 impl Forecaster {
     /// `groups` selects the consumer groups whose offsets are copied. `long_poll` is `mirror.fetch.max_wait`.
     pub fn new(context: MirrorContext, groups: Option<NameFilter>, long_poll: Duration) -> Self {
-        Self {
+        let lister = Lister {
             context,
+            filter: NameFilter::default(),
+            on_divergence: OnDivergence::Fail,
+        };
+        Self::listing(lister, groups, long_poll)
+    }
+
+    /// Like [`Forecaster::new`], and also counts the new topics and partitions that `lister` finds.
+    pub(crate) fn listing(lister: Lister, groups: Option<NameFilter>, long_poll: Duration) -> Self {
+        Self {
+            lister,
             groups,
             long_poll,
         }
@@ -76,70 +99,115 @@ impl Forecaster {
 
     /// The estimated time of a stop of all topics. Asks no cluster.
     pub fn stop_time(&self) -> StopTime {
-        StopTime::of(self.partitions().len(), self.long_poll)
+        StopTime::of(self.partitions(BTreeMap::new()).len(), self.long_poll)
     }
 
     /// Asks both clusters. Takes less than 30 s, also if a cluster is silent.
     pub async fn forecast(&self) -> Forecast {
-        let at_ms = (self.context.wall_clock_ms)();
-        let names = self.partitions();
-        let topics: BTreeSet<Arc<str>> = names.iter().map(|name| Arc::clone(&name.topic)).collect();
-        let topics: Vec<Arc<str>> = topics.into_iter().collect();
-        let (source, destination) = (&self.context.source, &self.context.destination);
-        let refreshed = tokio::join!(
-            timeout(PATIENCE, source.refresh(Topics::Named(topics.clone()))),
-            timeout(PATIENCE, destination.refresh(Topics::Named(topics))),
-        );
-        let silent = match refreshed {
-            (Ok(Ok(_)), Ok(Ok(_))) => None,
-            (Ok(Err(error)), _) | (_, Ok(Err(error))) => Some(chain(&error).to_string()),
-            (Err(_), _) => Some("the source does not answer".to_owned()),
-            (_, Err(_)) => Some("the destination does not answer".to_owned()),
-        };
-        if let Some(reason) = silent {
-            return Forecast {
-                at_ms,
-                long_poll: self.long_poll,
-                partitions: BTreeMap::new(),
-                groups: Err(reason),
-            };
-        }
-        let (copies, _) = logs(destination, names.iter().cloned(), PATIENCE).await;
-        let (partitions, groups) = tokio::join!(self.losses(&copies), self.repeats(&copies));
-        Forecast {
-            at_ms,
+        let context = &self.lister.context;
+        let mut forecast = Forecast {
+            at_ms: (context.wall_clock_ms)(),
             long_poll: self.long_poll,
-            partitions,
-            groups,
+            partitions: BTreeMap::new(),
+            groups: Ok(Vec::new()),
+        };
+        match self.list().await {
+            Ok((source, destination)) => {
+                let partitions = self.partitions(self.lister.selected(&source));
+                let names = partitions.keys().cloned();
+                let (copies, _) = logs(&context.destination, names, PATIENCE).await;
+                let losses = self.losses(&partitions, &copies, &destination);
+                (forecast.partitions, forecast.groups) =
+                    tokio::join!(losses, self.repeats(&copies));
+            }
+            Err(reason) => forecast.groups = Err(reason),
+        }
+        forecast
+    }
+
+    /// All topics of the source and of the destination. The last refresh may lack the newest topics and partitions.
+    async fn list(&self) -> Result<(Arc<Metadata>, Arc<Metadata>), String> {
+        let context = &self.lister.context;
+        if !context.states.model().is_loaded() {
+            return Err("the state topic is not loaded yet".to_owned());
+        }
+        let listed = tokio::join!(
+            timeout(PATIENCE, context.source.refresh(Topics::All)),
+            timeout(PATIENCE, context.destination.refresh(Topics::All)),
+        );
+        match listed {
+            (Ok(Ok(source)), Ok(Ok(destination))) => Ok((source, destination)),
+            (Ok(Err(error)), _) | (_, Ok(Err(error))) => Err(chain(&error).to_string()),
+            (Err(_), _) => Err("the source does not answer".to_owned()),
+            (_, Err(_)) => Err("the destination does not answer".to_owned()),
         }
     }
 
-    fn partitions(&self) -> Vec<TopicPartition> {
-        let model = self.context.states.model();
-        let all = model.partitions_of(&self.context.mirror).into_iter();
-        all.filter(|(_, value)| value.state != PartitionState::Stopped)
-            .map(|(key, _)| key.partition)
-            .collect()
+    /// The recorded and the `listed` partitions, without those whose stop is complete.
+    fn partitions(&self, listed: BTreeMap<Arc<str>, i32>) -> Partitions {
+        let context = &self.lister.context;
+        let model = context.states.model();
+        let topics = model.topics(&context.mirror);
+        let mut all = Partitions::new();
+        for (topic, count) in listed {
+            let known = topics.get(&topic);
+            let goes_on = known.is_none_or(|known| {
+                known.desired_of(PartitionState::Unknown) != DesiredState::Stopped
+            });
+            for partition in (0..count).filter(|_| goes_on) {
+                let topic = Arc::clone(&topic);
+                all.insert(TopicPartition { topic, partition }, PartitionState::Unknown);
+            }
+        }
+        for (key, value) in model.partitions_of(&context.mirror) {
+            // A stopped partition is listed if its topic was started again.
+            if value.state != PartitionState::Stopped || all.contains_key(&key.partition) {
+                all.insert(key.partition, value.state);
+            }
+        }
+        all
     }
 
     /// The losses of all partitions whose logs both clusters know.
-    async fn losses(&self, copies: &Logs) -> BTreeMap<TopicPartition, Loss> {
+    async fn losses(
+        &self,
+        partitions: &Partitions,
+        copies: &Logs,
+        destination: &Metadata,
+    ) -> BTreeMap<TopicPartition, Loss> {
         let until = Instant::now() + COUNTING;
-        let behind = self.behind(copies).await;
-        let counted = stream::iter(behind).map(async |one| {
-            let loss = self.loss(&one, until).await;
+        let behind = self.behind(partitions, copies, destination).await;
+        let counted = stream::iter(behind).map(async |one| (self.loss(&one, until).await, one));
+        let mut counted: Vec<_> = counted.buffer_unordered(READ_AT_ONCE).collect().await;
+        counted.sort_by_key(|(_, one)| one.state == PartitionState::Mirroring);
+        let trusted_after = until.min(Instant::now() + COMPARING);
+        let compared = stream::iter(counted).map(async |(mut loss, one)| {
+            let unmatched = self.unmatched(&one, destination, until, trusted_after);
+            loss.records = [loss.records, unmatched.await].into_iter().sum();
             (one.partition, loss)
         });
-        counted.buffer_unordered(READ_AT_ONCE).collect().await
+        compared.buffer_unordered(READ_AT_ONCE).collect().await
     }
 
     /// Asks the source's leaders where the logs end.
-    async fn behind(&self, copies: &Logs) -> Vec<Behind> {
-        let source = &self.context.source;
+    async fn behind(
+        &self,
+        partitions: &Partitions,
+        copies: &Logs,
+        destination: &Metadata,
+    ) -> Vec<Behind> {
+        let source = &self.lister.context.source;
         let leaders = source.leaders();
+        let is_missing = |name: &TopicPartition| {
+            destination.topics.get(&name.topic).is_none_or(|topic| {
+                topic.error.is_none() && !topic.partitions.contains_key(&name.partition)
+            })
+        };
         let mut by_leader: BTreeMap<BrokerId, Vec<(TopicPartition, LeaderEpoch)>> = BTreeMap::new();
-        for name in copies.keys() {
-            if let Some((leader, epoch)) = leaders.leader(name) {
+        for name in partitions.keys() {
+            if let Some((leader, epoch)) = leaders.leader(name)
+                && (copies.contains_key(name) || is_missing(name))
+            {
                 let parts = by_leader.entry(leader).or_default();
                 parts.push((name.clone(), epoch));
             }
@@ -168,12 +236,15 @@ impl Forecaster {
                 let (Ok(end), Ok(start), Ok(stable)) = (end, start, stable) else {
                     continue;
                 };
-                let Some(copy) = copies.get(&partition) else {
-                    continue;
-                };
-                let from = (*copy.end()).max(start.offset);
+                let copy = copies.get(&partition).cloned();
+                // A copy is ahead of the last stable offset if the source has lost its tail.
+                let copied = copy.as_ref().map_or(0, |copy| *copy.end());
+                let from = copied.min(stable.offset).max(start.offset);
                 behind.push(Behind {
                     topic_id: leaders.topic_id(&partition.topic),
+                    state: partitions.get(&partition).copied().unwrap_or_default(),
+                    copy,
+                    source_start_offset: start.offset,
                     range: from..end.offset.max(from),
                     last_stable_offset: stable.offset,
                     partition,
@@ -181,6 +252,45 @@ impl Forecaster {
             }
         }
         behind
+    }
+
+    /// The records of the source below the end of the copy that the copy does not have.
+    async fn unmatched(
+        &self,
+        behind: &Behind,
+        destination: &Metadata,
+        until: Instant,
+        trusted_after: Instant,
+    ) -> Count {
+        let is_mirroring = behind.state == PartitionState::Mirroring;
+        let is_trusted = is_mirroring && Instant::now() >= trusted_after;
+        let Some(copy) = behind.copy.as_ref().filter(|_| !is_trusted) else {
+            return Count::exactly(0);
+        };
+        let context = &self.lister.context;
+        let overlap = Overlap {
+            partition: &behind.partition,
+            source: Log {
+                cluster: &context.source,
+                topic_id: behind.topic_id,
+                start_offset: behind.source_start_offset,
+            },
+            destination: Log {
+                cluster: &context.destination,
+                topic_id: destination.topic_id(&behind.partition.topic),
+                start_offset: *copy.start(),
+            },
+            end_offset: behind.range.start,
+        };
+        let is_failed = behind.state == PartitionState::Failed;
+        match timeout_at(until, overlap.unmatched(is_failed)).await {
+            Ok(Ok(count)) => count,
+            Ok(Err(error)) => {
+                debug!(partition = %behind.partition, error = %chain(&error), "copy not compared with the source");
+                overlap.unknown()
+            }
+            Err(_) => overlap.unknown(),
+        }
     }
 
     async fn loss(&self, behind: &Behind, until: Instant) -> Loss {
@@ -209,7 +319,7 @@ impl Forecaster {
             ..ReadOptions::new(Lane::Compare, false)
         };
         let mut reader = VisibleReader::new(
-            self.context.source.clone(),
+            self.lister.context.source.clone(),
             behind.partition.clone(),
             behind.topic_id,
             behind.range.clone(),
@@ -233,7 +343,7 @@ impl Forecaster {
 
     /// Asks the leader for open transactions, without their records.
     async fn open(&self, behind: &Behind) -> Option<Vec<Open>> {
-        let source = &self.context.source;
+        let source = &self.lister.context.source;
         let (leader, _) = source.leader(&behind.partition)?;
         let connection = source.broker(leader, Lane::Control).await.ok()?;
         let parts = [behind.partition.clone()];
@@ -256,7 +366,10 @@ impl Forecaster {
         let Some(filter) = &self.groups else {
             return Err("mirror.groups.sync is false: truemirror does not copy offsets".to_owned());
         };
-        let (source, destination) = (&self.context.source, &self.context.destination);
+        let (source, destination) = (
+            &self.lister.context.source,
+            &self.lister.context.destination,
+        );
         let brokers: Vec<BrokerId> = source.leaders().brokers.keys().copied().collect();
         let asked = brokers.iter().map(async |broker| {
             let connection = source.broker(*broker, Lane::Groups).await?;

@@ -14,8 +14,9 @@ use super::schema::{Field, Layout, wire_struct};
 use crate::domain::acls::{AclRule, Operation, PatternType, Permission, ResourceType};
 use crate::domain::state::{DesiredState, PartitionState};
 use crate::domain::state_log::{
-    CoordinatorValue, CopiedAclValue, Divergence, Doubts, LastMirrorEpochsValue, MirrorPartition,
-    MirrorValue, PartitionValue, StateKey, StateRecord, StateValue, StoppedTopicValue, TopicValue,
+    Addition, CoordinatorValue, CopiedAclValue, Divergence, Doubts, LastMirrorEpochsValue,
+    MirrorPartition, MirrorValue, PartitionValue, StateKey, StateRecord, StateValue,
+    StoppedTopicValue, TopicValue,
 };
 use crate::domain::types::{LeaderEpoch, TopicId, TopicPartition};
 
@@ -181,6 +182,8 @@ wire_struct! {
         2 => last_round_made: bool [0..],
         /// The topic with the records that only the destination had.
         3 => rescue_topic: Option<Arc<str>> [0..],
+        /// The stop first copies new partitions (1) or the whole topic (2); 0: nothing.
+        11 => stop_adds: i8 [0..],
         /// The records in the rescue topic are not deleted or cut yet.
         4 => rescue_is_open: bool [0..],
         /// The number of partitions when the copy began; -1 if unknown.
@@ -391,6 +394,11 @@ fn encode_value(value: &StateValue) -> Result<Bytes, EncodeError> {
             write_denied: value.write_denied,
             last_round_made: value.last_round_made,
             rescue_topic: value.rescue_topic.clone(),
+            stop_adds: match value.stop_adds {
+                None => 0,
+                Some(Addition::Partitions) => 1,
+                Some(Addition::Topic) => 2,
+            },
             rescue_is_open: value.rescue_is_open,
             first_partitions: value.first_partitions.unwrap_or(-1),
         }
@@ -556,6 +564,11 @@ fn decode_value(type_id: i16, bytes: Bytes) -> Result<StateValue, StateRecordErr
                 write_denied: fields.write_denied,
                 last_round_made: fields.last_round_made,
                 rescue_topic: fields.rescue_topic,
+                stop_adds: match fields.stop_adds {
+                    1 => Some(Addition::Partitions),
+                    2 => Some(Addition::Topic),
+                    _ => None,
+                },
                 rescue_is_open: fields.rescue_is_open,
                 first_partitions: Some(fields.first_partitions).filter(|count| *count >= 0),
             })
@@ -682,6 +695,7 @@ mod tests {
                     restored_configs: vec![("a".into(), Some("1".into())), ("b".into(), None)],
                     recreating: Some(TopicId([2; 16])),
                     write_denied: true,
+                    stop_adds: Some(Addition::Topic),
                     last_round_made: true,
                     rescue_topic: Some("to.diverged.20261222T101500Z".into()),
                     rescue_is_open: true,

@@ -100,7 +100,7 @@ async fn a_retention_that_is_put_back_again_and_again_is_held_and_told_once() {
             .await;
         wait_config(destination, &topic, "retention.ms", "-1").await;
     };
-    let said = || daemon.log_lines_with(&["WARN", "strimzi.io/pause-reconciliation", &topic]);
+    let said = || daemon.log_lines_with(&["WARN", "strimzi.io/managed=false", &topic]);
     poll_until("the other program is named", async || {
         change().await;
         (!said().is_empty()).then_some(()).ok_or_else(String::new)

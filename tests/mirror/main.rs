@@ -37,6 +37,7 @@ mod holes;
 mod init;
 mod interrupted;
 mod jobs;
+mod last_minute;
 mod operations;
 mod packages;
 mod page;

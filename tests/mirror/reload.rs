@@ -238,7 +238,7 @@ async fn a_topic_that_is_excluded_later_is_stopped_and_belongs_to_others() {
         wait_all(daemon, &kept, PARTITIONS as usize, "MIRRORING").await;
     }
     wait_retention(destination, &left, "123456789").await;
-    let said = ["INFO", "excluded by the configuration", &*left];
+    let said = ["WARN", "excluded by the configuration", &*left];
     let said = [one.log_lines_with(&said), other.log_lines_with(&said)].concat();
     assert_eq!(said.len(), 1, "{said:#?}");
 
@@ -254,7 +254,9 @@ async fn a_topic_that_is_excluded_later_is_stopped_and_belongs_to_others() {
         let warned = daemon.warnings();
         // The files of the two differed for a moment.
         assert!(
-            warned.iter().all(|line| line.contains("other settings")),
+            warned
+                .iter()
+                .all(|line| line.contains("other settings") || said.contains(line)),
             "{warned:#?}"
         );
         end(daemon).await;

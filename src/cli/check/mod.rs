@@ -106,6 +106,10 @@ async fn check_mirror(
         };
         let planned = look(&pair, taken).await;
         topics::check(&pair, &planned, report).await;
+        for row in plan::unselected::rows(&pair) {
+            let found = format!("{}: {}", row.name, row.remark);
+            report.warn("unselected topic", &row.mirror, found, SEE_FOUND);
+        }
         groups::check(mirror, &source, destination, report).await;
         copied::acls(mirror, &source, destination, report).await;
         copied::quotas(mirror, &source, destination, report).await;

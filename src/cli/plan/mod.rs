@@ -12,6 +12,7 @@ mod rows;
 mod state;
 mod topics;
 mod truncation;
+pub(super) mod unselected;
 mod users;
 
 use std::collections::BTreeMap;
@@ -116,6 +117,7 @@ async fn mirror_rows(pair: &Pair<'_>, taken: &mut BTreeMap<Arc<str>, Arc<str>>) 
     }
     let topics = look(pair, taken).await;
     let mut rows = topics::rows(pair, &topics);
+    rows.extend(unselected::rows(pair));
     rows.extend(existing_rows(pair, &topics).await);
     rows.extend(read_only::rows(pair, &topics).await);
     if pair.mirror.groups.sync {

@@ -36,6 +36,8 @@ pub enum Action {
     Unknown,
     /// `run` would refuse it.
     Refused,
+    /// Stops the topic: the copy becomes an ordinary topic.
+    Stop,
 }
 
 impl Action {
@@ -49,6 +51,7 @@ impl Action {
             | Self::Set
             | Self::Remove
             | Self::Hold
+            | Self::Stop
             | Self::Commit => true,
             Self::Continue | Self::Leave | Self::ByHand | Self::Unknown | Self::Refused => false,
         }
@@ -68,6 +71,7 @@ impl fmt::Display for Action {
             Self::Hold => "hold",
             Self::Commit => "commit",
             Self::Leave => "leave",
+            Self::Stop => "stop",
             Self::ByHand => "by hand",
             Self::Unknown => "unknown",
             Self::Refused => "refused",

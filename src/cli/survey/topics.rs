@@ -7,7 +7,8 @@ use std::sync::Arc;
 use futures::StreamExt;
 use futures::stream;
 
-use super::{Obstacle, Pair, Reached};
+use super::{Obstacle, Pair, Reached, state};
+use crate::coordinator::Upstream;
 use crate::domain::desired::{
     Creation, Policy, SourceConfigs, Step, Wanted, belongs_to_its_owner, creation, may_be_mirrored,
     next_step, refused_for,
@@ -15,10 +16,10 @@ use crate::domain::desired::{
 use crate::domain::error_chain::chain;
 use crate::domain::state::DesiredState;
 use crate::kafka::admin::{
-    AdminError, Configs, Creatable, NewTopic, creatable_topic, describe_configs, to_be_copied,
-    topic_configs,
+    AdminError, Configs, Creatable, NewTopic, creatable_topic, describe_configs, topic_configs,
 };
 use crate::kafka::cluster::{Side, TopicMetadata};
+use crate::kafka::source_topic::SourceTopic;
 use crate::wire::error_code::ErrorCode;
 
 /// Topics of one DescribeConfigs.
@@ -106,6 +107,18 @@ pub(in crate::cli) async fn look(
         configs(pair.source, &names),
         configs(pair.destination, &copied)
     );
+    let upstream = Upstream::default();
+    if let Ok(states) = state::read(&pair.config.state, pair.source).await {
+        upstream.set(&states);
+    }
+    let source = source.into_iter().map(|(name, configs)| {
+        let restored = upstream.restored(&name, pair.source.metadata.topic_id(&name));
+        (
+            name,
+            configs.map(|found| SourceTopic::new(found, &restored)),
+        )
+    });
+    let source: Described<SourceTopic> = source.collect();
     let mirror: Arc<str> = pair.mirror.name.as_str().into();
     let mut missing = Vec::new();
     for (name, partitions) in wanted {
@@ -156,7 +169,7 @@ pub(in crate::cli) fn count(topic: &TopicMetadata) -> i32 {
 }
 
 /// Configs of topics, or the reason why they are unknown.
-type Described = BTreeMap<Arc<str>, Result<Configs, Obstacle>>;
+type Described<C = Configs> = BTreeMap<Arc<str>, Result<C, Obstacle>>;
 
 async fn configs(reached: &Reached, names: &[Arc<str>]) -> Described {
     let mut found = Described::new();
@@ -186,7 +199,7 @@ async fn configs(reached: &Reached, names: &[Arc<str>]) -> Described {
     found
 }
 
-fn described<'d>(side: Side, name: &str, all: &'d Described) -> Result<&'d Configs, TopicPlan> {
+fn described<'d, C>(side: Side, name: &str, all: &'d Described<C>) -> Result<&'d C, TopicPlan> {
     let unknown = |found: &str, remedy: &str| {
         let found = format!("configs at the {side}: {found}");
         Err(TopicPlan::Unknown(Obstacle::new(found, remedy)))
@@ -203,7 +216,7 @@ fn existing(
     name: &str,
     partitions: i32,
     here: Option<&TopicMetadata>,
-    source: &Described,
+    source: &Described<SourceTopic>,
     destination: &Described,
     known: Vec<Wanted>,
 ) -> Result<Option<TopicPlan>, TopicPlan> {
@@ -221,7 +234,7 @@ fn existing(
             let destination = described(Side::Destination, name, destination)?;
             Ok(Some(TopicPlan::Keep {
                 partitions: count(here),
-                source: topic_configs(&to_be_copied(source, destination)),
+                source: source.configs(destination),
                 destination: topic_configs(destination),
                 known,
             }))
@@ -234,13 +247,13 @@ async fn create(
     pair: &Pair<'_>,
     name: &Arc<str>,
     partitions: i32,
-    source: Option<Result<Configs, Obstacle>>,
+    source: Option<Result<SourceTopic, Obstacle>>,
 ) -> TopicPlan {
     let all = source
         .map(|configs| (Arc::clone(name), configs))
         .into_iter();
     let source = match described(Side::Source, name, &all.collect()) {
-        Ok(configs) => topic_configs(&to_be_copied(configs, &Configs::new())),
+        Ok(configs) => configs.configs(&Configs::new()),
         Err(unknown) => return unknown,
     };
     let exclude = |key: &str| pair.mirror.topics.config_exclude.matches(key);

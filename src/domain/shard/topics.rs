@@ -48,7 +48,14 @@ impl Draft<'_> {
         if desired == old.desired {
             return Ok(false);
         }
-        self.put_topic(key, TopicValue { desired, ..old });
+        self.put_topic(
+            key,
+            TopicValue {
+                desired,
+                stop_adds: None,
+                ..old
+            },
+        );
         Ok(true)
     }
 
@@ -109,6 +116,7 @@ impl Draft<'_> {
             desired: old.map(|old| old.desired).unwrap_or_default(),
             state_epoch: old.map(|old| old.state_epoch).unwrap_or_default(),
             recreating: old.and_then(|old| old.recreating),
+            stop_adds: old.and_then(|old| old.stop_adds),
             write_denied: old.is_some_and(|old| old.write_denied),
             rescue_topic: old.and_then(|old| old.rescue_topic.clone()),
             rescue_is_open: old.is_some_and(|old| old.rescue_is_open),

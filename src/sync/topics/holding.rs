@@ -24,7 +24,8 @@ impl Keeper {
             return;
         };
         topic.hold_wanted = true;
-        let is_copied = self.desired(name) == DesiredState::Mirroring || self.is_stopping(name);
+        let is_copied =
+            self.prepared_for(name) == DesiredState::Mirroring || self.is_stopping(name);
         let wanted = !self.deletion.is_seen() && is_copied && !self.is_recreated(name);
         let Some(topic) = self.topics.get_mut(name).filter(|_| wanted) else {
             return;

@@ -4,8 +4,12 @@
 //! One loop does all of this. A round lists both clusters, compares them, and queues a step for every topic that needs one. A few steps
 //! run at a time. After a failure the next round comes sooner, and tries again.
 
+mod additions;
+mod failed_over;
 mod holding;
 mod others;
+mod own_configs;
+mod publishing;
 mod recreate;
 mod remembered;
 mod rescue;
@@ -19,7 +23,7 @@ mod topic;
 mod truncate;
 mod verdicts;
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
@@ -32,13 +36,14 @@ use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, error, info, warn};
 
+use self::additions::Additions;
 use self::recreate::recreate;
 use self::stage::{Ready, Stage};
 use self::step::{hold, prepare, restore, wait_for_hold};
 use self::step_error::StepError;
 use self::topic::Topic;
-use crate::config::{NameFilter, NamePatterns};
-use crate::coordinator::{Deletion, ReadModel};
+use crate::config::{NameFilter, NamePatterns, OnUnselected};
+use crate::coordinator::{Deletion, ReadModel, Upstream};
 use crate::domain::desired::{Hold, RefusedPartitions, Step, TopicGate, TopicSet, may_be_mirrored};
 use crate::domain::drill::is_own_canary;
 use crate::domain::recreate::OnDivergence;
@@ -121,8 +126,19 @@ pub async fn run(
     sets: watch::Sender<Arc<TopicSet>>,
     hold_wanted: mpsc::Receiver<Arc<str>>,
 ) -> Result<(), TopicsError> {
+    run_with(context, options, Default::default(), sets, hold_wanted).await
+}
+
+/// Like [`run`]. Shares the source's state topic through `Upstream`, and takes `mirror.topics.on_unselected`.
+pub(crate) async fn run_with(
+    context: MirrorContext,
+    options: TopicsOptions,
+    more: (Upstream, OnUnselected),
+    sets: watch::Sender<Arc<TopicSet>>,
+    hold_wanted: mpsc::Receiver<Arc<str>>,
+) -> Result<(), TopicsError> {
     let stop = context.stop.clone();
-    let mut keeper = keeper(context, options, sets);
+    let mut keeper = keeper(context, options, more, sets);
     tokio::select! {
         () = stop.cancelled() => Ok(()),
         error = keeper.work(hold_wanted) => Err(error),
@@ -133,6 +149,7 @@ pub async fn run(
 fn keeper(
     context: MirrorContext,
     options: TopicsOptions,
+    (upstream, on_unselected): (Upstream, OnUnselected),
     sets: watch::Sender<Arc<TopicSet>>,
 ) -> Keeper {
     let stage = Arc::new(Stage {
@@ -150,12 +167,17 @@ fn keeper(
         last_round: options.last_round,
         read_only: options.read_only,
         takeover: options.takeover,
+        upstream,
     });
     Keeper {
         context,
         stage,
         filter: options.filter,
         earlier: options.earlier,
+        on_unselected,
+        additions: Additions::default(),
+        released: BTreeSet::new(),
+        has_failed_over: false,
         said_left: false,
         fingerprint: options.fingerprint,
         said_other_settings: false,
@@ -198,6 +220,8 @@ enum Outcome {
     Recreated(Arc<str>, Result<Option<Ready>, StepError>),
     /// A write to the state topic has ended: true if it succeeded.
     Written(bool),
+    /// The write that ends the wait of stops is over.
+    AdditionsEnded,
     /// The source's state topic is not read any more: the process ends.
     Unread,
     /// The source's state topic has new records.
@@ -221,6 +245,12 @@ struct Keeper {
     stage: Arc<Stage>,
     filter: NameFilter,
     earlier: Vec<NameFilter>,
+    on_unselected: OnUnselected,
+    additions: Additions,
+    /// The topics whose stop is complete.
+    released: BTreeSet<Arc<str>>,
+    /// True if the mirror has topics, and all of them are stopped.
+    has_failed_over: bool,
     /// The log says already which topics outside of the configuration stay as they are.
     said_left: bool,
     fingerprint: i64,
@@ -305,6 +335,7 @@ impl Keeper {
         };
         self.needs_retry = false;
         self.next_round = None;
+        self.additions.listing_began = Some(Instant::now());
         let stage = Arc::clone(&self.stage);
         self.running.push(Box::pin(async move {
             let (source, destination) = tokio::join!(
@@ -325,6 +356,7 @@ impl Keeper {
                 if self.needs_retry {
                     self.try_again_soon();
                 }
+                self.additions.listed(&listed);
                 self.listed(listed)?;
             }
             Outcome::Prepared(topic, partitions, result) => {
@@ -336,6 +368,7 @@ impl Keeper {
             }
             Outcome::Claimed(topic, hold) => self.claimed(&topic, hold),
             Outcome::Unread => {}
+            Outcome::AdditionsEnded => self.additions.written(),
             Outcome::OtherSideChanged(news) => self.other_side_changed(news),
             Outcome::Written(done) => {
                 if !done {
@@ -401,6 +434,7 @@ impl Keeper {
             return Ok(());
         }
         self.seed();
+        self.find_released();
         self.stop_excluded();
         let (Ok(source), Ok(destination)) = (&listed.source, &listed.destination) else {
             if let Ok(destination) = &listed.destination {
@@ -466,7 +500,7 @@ impl Keeper {
                 }
                 Work::Hold(topic) => {
                     let ids = self.claim(&topic);
-                    let is_wanted = self.desired(&topic) == DesiredState::Mirroring;
+                    let is_wanted = self.prepared_for(&topic) == DesiredState::Mirroring;
                     Box::pin(async move {
                         let elsewhere = wait_for_hold(&stage, &topic);
                         let result = if is_wanted {
@@ -632,62 +666,5 @@ impl Keeper {
         let failures = self.retried_rounds.saturating_add(1);
         let soon = Instant::now() + RETRIES.pause(failures, random());
         self.next_round = self.next_round.map(|round| round.min(soon));
-    }
-
-    /// Publishes the topics if something has changed.
-    fn publish(&self) {
-        let shown = self
-            .topics
-            .iter()
-            // A topic that waits to be created has no work yet. A refused topic is published, so that operators see why.
-            .filter(|(_, topic)| {
-                topic.ready || matches!(topic.entry.gate, TopicGate::Failed { .. })
-            });
-        let topics = shown
-            .map(|(name, topic)| {
-                let mut entry = topic.entry.clone();
-                entry.refused = entry.refused.filter(|refused| {
-                    refused.partitions.start == entry.partitions
-                        && self.coordinates()
-                        && self.desired(name) == DesiredState::Mirroring
-                });
-                (Arc::clone(name), entry)
-            })
-            .collect();
-        let set = TopicSet {
-            topics,
-            // A deleted mirror has no work, and that is known. Work is shared out only if the topics of all mirrors are known, and the
-            // owners of the state topic's partitions must remove the mirror's records.
-            known: self.known || self.deletion.is_seen(),
-            others: self.others.clone(),
-            outdated: self.outdated(),
-        };
-        let changed = self.sets.send_if_modified(|sent| {
-            let changed = **sent != set;
-            if changed {
-                *sent = Arc::new(set);
-            }
-            changed
-        });
-        if changed {
-            self.follow();
-        }
-    }
-
-    fn follow(&self) {
-        let names = |fits: fn(&Topic) -> bool| {
-            let fitting = self.topics.iter().filter(move |(_, topic)| fits(topic));
-            fitting
-                .map(|(name, _)| Arc::clone(name))
-                .collect::<Vec<_>>()
-        };
-        let mut source = names(|topic| topic.missed_at_source < 2);
-        if self.other_side.is_some() {
-            source.push(Arc::clone(&self.state_topic));
-        }
-        self.stage.source.set_topics(source);
-        self.stage
-            .destination
-            .set_topics(names(|topic| topic.ready));
     }
 }

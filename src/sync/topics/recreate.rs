@@ -8,6 +8,7 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 use tracing::{info, warn};
 
+use super::own_configs;
 use super::rescue::{Which, save_records};
 use super::stage::{LOOKS, Ready, Stage, at_destination, at_source, count, wait_for_leaders};
 use super::step::create;
@@ -120,6 +121,10 @@ async fn act(
             Next::Delete { .. } | Next::Truncate { .. } => sleep(DRAIN).await,
         }
         let Some(there) = there else { continue };
+        let deletes = matches!(step, Next::Delete { .. });
+        if deletes && own_configs::record(stage, topic, &remembered).await? {
+            continue;
+        }
         let subject = Subject {
             settings: &settings,
             source: &stage.source,

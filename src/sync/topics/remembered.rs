@@ -12,6 +12,7 @@ use tracing::{error, info, warn};
 
 use super::stage::{Ready, count};
 use super::{Keeper, Outcome, Topic, Work};
+use crate::config::OnUnselected;
 use crate::coordinator::read_elsewhere;
 use crate::domain::desired::{TopicEntry, TopicGate, another_source};
 use crate::domain::shard::TopicChange;
@@ -107,6 +108,7 @@ impl Keeper {
             Outcome::Unread
         }));
         self.watch_other_side(model.watch());
+        self.stage.upstream.set(&model);
         self.other_side = Some((model, Instant::now()));
         self.follow();
         false
@@ -155,7 +157,7 @@ impl Keeper {
         };
         for (name, value) in remembered {
             // A topic that the configuration does not include any more may be stopped later, and must then be restored.
-            let is_seeded = all || value.is_to_be_given_back();
+            let is_seeded = all || value.is_to_be_given_back() || value.stop_adds.is_some();
             if is_seeded && self.is_ours(&name) {
                 let failed = failed_for_good(&states, &self.stage.mirror, &name);
                 self.topics.entry(name).or_insert_with(|| {
@@ -176,6 +178,17 @@ impl Keeper {
         }
     }
 
+    /// Begins a round if an operator has stopped a topic that the configuration does not select.
+    fn list_unselected(&mut self) {
+        let known = self.topics.len();
+        if self.seeded {
+            self.seed();
+        }
+        if self.topics.len() > known {
+            self.try_again_soon();
+        }
+    }
+
     /// True for a topic that the configuration includes. An excluded topic also counts until it is STOPPED.
     pub(super) fn is_ours(&self, name: &Arc<str>) -> bool {
         if self.filter.matches(name) {
@@ -189,9 +202,11 @@ impl Keeper {
     }
 
     /// True for a topic that an earlier configuration of this process included, and the current one does not. A topic that neither
-    /// included may belong to another process with another file.
+    /// included may belong to another process with another file. Never true with `on_unselected = "keep"`.
     fn is_excluded(&self, name: &str) -> bool {
-        !self.filter.matches(name) && self.earlier.iter().any(|filter| filter.matches(name))
+        self.on_unselected == OnUnselected::Stop
+            && !self.filter.matches(name)
+            && self.earlier.iter().any(|filter| filter.matches(name))
     }
 
     /// Stops topics that the configuration does not include any more, as an operator would.
@@ -207,12 +222,13 @@ impl Keeper {
         let (excluded, left): (Vec<_>, Vec<_>) = outside.partition(|name| self.is_excluded(name));
         if !left.is_empty() && !self.said_left {
             self.said_left = true;
-            info!(
-                mirror = %self.stage.mirror,
-                topics = ?left,
-                "mirror.topics does not include these topics, and they are not stopped. The copies stay as they are, with the held \
-                 configs: add the topics to mirror.topics, or stop them with truemirror stop"
-            );
+            let mirror = &self.stage.mirror;
+            let words = "mirror.topics does not select these topics, so truemirror copies no records of them. The copies stay as they \
+                         are, read-only: select the topics again to go on, or make them writable with truemirror stop";
+            match self.on_unselected {
+                OnUnselected::Keep => warn!(%mirror, topics = ?left, "{words}"),
+                OnUnselected::Stop => info!(%mirror, topics = ?left, "{words}"),
+            }
         }
         if excluded.is_empty() {
             return;
@@ -228,7 +244,11 @@ impl Keeper {
             };
             for (topic, stopped) in excluded.iter().zip(stopped) {
                 if stopped == Ok(true) {
-                    info!(mirror = %stage.mirror, %topic, "topic is excluded by the configuration: it is stopped");
+                    warn!(
+                        mirror = %stage.mirror, %topic,
+                        "topic is excluded by the configuration: truemirror stops it for good, and the copy becomes writable. With \
+                         mirror.topics.on_unselected = \"keep\" only truemirror stop does that"
+                    );
                 }
             }
             Outcome::Written(true)
@@ -372,7 +392,7 @@ impl Keeper {
             let Some(topic) = self.topics.get_mut(&name) else {
                 continue;
             };
-            if value.desired == DesiredState::Stopped {
+            if value.desired_of(PartitionState::Unknown) == DesiredState::Stopped {
                 is_news |= !std::mem::replace(&mut topic.outdated, true);
             } else if topic.outdated && topic.missed_at_source == 0 {
                 self.try_again_soon();
@@ -420,8 +440,10 @@ impl Keeper {
         if self.deletion.look(&model, &self.stage.mirror) {
             return;
         }
+        self.follow_additions();
+        self.list_unselected();
         self.forgive_recovered();
-        if self.follow_starts() | self.follow_recreated() {
+        if self.follow_starts() | self.follow_recreated() | self.find_released() {
             self.publish();
         }
         if !self.coordinates() {
@@ -436,11 +458,17 @@ impl Keeper {
             }
             let partitions = self.partitions_of(&name);
             let stopped = |value: &PartitionValue| value.state == PartitionState::Stopped;
+            let was_begun = !self.known || self.was_begun(&name, &value);
             let Some(topic) = self.topics.get_mut(&name).filter(|topic| !topic.busy) else {
                 continue;
             };
             let done = topic.restored_by == Some(value.state_epoch);
-            if topic.ready && !done && partitions.iter().all(stopped) {
+            let is_stopped = if topic.ready {
+                partitions.iter().all(stopped)
+            } else {
+                !was_begun
+            };
+            if is_stopped && !done {
                 topic.busy = true;
                 topic.restored_by = Some(value.state_epoch);
                 self.waiting.push_back(Work::Restore(Arc::clone(&name)));

@@ -44,6 +44,10 @@ impl Keeper {
         if !topic.ready {
             topic.entry.partitions = partitions;
         }
+        // A command can record a topic without its id.
+        if topic.entry.source_topic_id.is_zero() {
+            topic.entry.source_topic_id = source_topic_id;
+        }
         let missed = std::mem::take(&mut topic.missed_at_source);
         if topic.busy {
             if topic.outdated {
@@ -51,12 +55,15 @@ impl Keeper {
             }
             return;
         }
-        let is_stopped = self.desired(name) == DesiredState::Stopped;
+        let is_stopped = self.prepared_for(name) == DesiredState::Stopped;
         let shared =
             there.map(|there| self.history(name, (source_topic_id, there.topic_id), partitions));
         if let Some(topic) = self.topics.get_mut(name) {
             topic.entry.shared = shared.unwrap_or_default();
             topic.outdated = is_stopped;
+        }
+        if there.is_some() && self.leaves_to_clients(name) {
+            return;
         }
         if self.is_recreated(name) {
             self.compare_recreated(name, partitions, there);
@@ -125,7 +132,10 @@ impl Keeper {
                 }
             }
         }
-        let desired = self.desired(name);
+        let desired = self.prepared_for(name);
+        if desired == DesiredState::Stopped {
+            self.follow_added(name);
+        }
         // A stopped topic only has to be restored. No other mirror can forbid that, and the topic may be mirrored in the other direction
         // already.
         let remembered = self.stage.states.model().topic(&self.stage.mirror, name);

@@ -7,7 +7,7 @@ use tokio::time::{Instant, sleep};
 
 use super::step_error::StepError;
 use crate::config::NamePatterns;
-use crate::coordinator::Handle;
+use crate::coordinator::{Handle, Upstream};
 use crate::domain::recreate::OnDivergence;
 use crate::domain::types::TopicId;
 use crate::kafka::backoff::Backoff;
@@ -45,6 +45,7 @@ pub(super) struct Stage {
     pub(super) last_round: Option<LastRound>,
     pub(super) read_only: Arc<ReadOnly>,
     pub(super) takeover: Option<Takeover>,
+    pub(super) upstream: Upstream,
 }
 
 /// A topic that both sides have.

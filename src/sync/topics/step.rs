@@ -8,6 +8,7 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 use tracing::info;
 
+use super::own_configs;
 use super::stage::{LOOKS, Ready, Stage, at_destination, at_source, count, wait_for_leaders};
 use super::step_error::{StepError, describe_refused, refused, unavailable};
 use crate::domain::desired::{
@@ -20,11 +21,12 @@ use crate::domain::topic_configs::{in_words, still_to_be_restored, to_be_held};
 use crate::domain::types::TopicId;
 use crate::kafka::admin::{
     AdminError, Configs, NewTopic, Refusal, create_partitions, create_topic, describe_configs,
-    effective, incremental_alter_configs, to_be_copied, topic_configs,
+    effective, incremental_alter_configs, topic_configs,
 };
 use crate::kafka::cluster::{Lane, Side};
 use crate::kafka::connection::Connection;
 use crate::kafka::random::random;
+use crate::kafka::source_topic::SourceTopic;
 use crate::sync::altering::alter;
 use crate::sync::source_topics::is_same;
 use crate::wire::error_code::ErrorCode;
@@ -72,7 +74,7 @@ pub(super) async fn create(
     was_refused: bool,
 ) -> Result<(), StepError> {
     let source = source_configs(stage, topic).await?;
-    let source = topic_configs(&to_be_copied(&source, &Configs::new()));
+    let source = source.configs(&Configs::new());
     // The configs are those of the mirrored topic only if the source still has this topic.
     at_source(stage, topic, source_topic_id).await?;
     let exclude = |key: &str| stage.config_exclude.matches(key);
@@ -109,10 +111,19 @@ pub(super) async fn create(
     }
     let (mirror, name) = (Arc::clone(&stage.mirror), Arc::clone(topic));
     let known = stage.states.topic_here(mirror, name).await;
-    let is_new = known.map_err(unavailable)?.is_none();
+    let known = known.map_err(unavailable)?;
+    let is_new = known.is_none();
+    let mut kept = own_configs::recorded(stage, &known.unwrap_or_default().restored_configs);
+    own_configs::fit(stage, &connection, &new, &mut kept).await;
+    let mut restored = restored_configs(&source, &held, &exclude, &|key| kept.get(key).cloned());
+    for (key, value) in kept.into_iter().filter(|(key, _)| !held.contains_key(key)) {
+        // The record keeps the config until the topic exists.
+        restored.push((Arc::clone(&key), Some(Arc::clone(&value))));
+        new.configs.push((key, value));
+    }
     let remembered = TopicValue {
         source_topic_id,
-        restored_configs: restored_configs(&source, &held, &exclude, &|_| None),
+        restored_configs: restored,
         ..TopicValue::default()
     };
     remember(stage, topic, remembered).await?;
@@ -216,9 +227,12 @@ async fn grow(stage: &Stage, topic: &Arc<str>, to: i32) -> Result<(), StepError>
     }
 }
 
-async fn source_configs(stage: &Stage, topic: &Arc<str>) -> Result<Configs, StepError> {
+async fn source_configs(stage: &Stage, topic: &Arc<str>) -> Result<SourceTopic, StepError> {
+    let restored = || (stage.upstream).restored(topic, stage.source.leaders().topic_id(topic));
+    let before = restored();
     let connection = stage.source.any(Lane::Control).await?;
     let found = describe(&connection, topic, stage.request_timeout).await?;
+    let found = found.map(|found| SourceTopic::new(found, &[before, restored()].concat()));
     found.map_err(|refusal| {
         let error = AdminError::Refused {
             api: "DescribeConfigs",
@@ -229,7 +243,7 @@ async fn source_configs(stage: &Stage, topic: &Arc<str>) -> Result<Configs, Step
     })
 }
 
-async fn describe(
+pub(super) async fn describe(
     connection: &Connection,
     topic: &Arc<str>,
     timeout: Duration,
@@ -262,7 +276,7 @@ pub(super) async fn hold(
     let connection = stage.destination.any(Lane::Control).await?;
     let found = describe(&connection, topic, stage.request_timeout).await?;
     let found = found.map_err(|refusal| describe_refused(topic, refusal))?;
-    let source = topic_configs(&to_be_copied(&there, &found));
+    let source = there.configs(&found);
     let found = topic_configs(&found);
     let held = held_configs(&source.effective, &found.effective);
     let known = stage
@@ -328,7 +342,7 @@ pub(super) async fn wait_for_hold(stage: &Stage, topic: &Arc<str>) -> Result<Hol
     let held = wait_until_held(stage, topic, &source, &known).await?;
     let hold = |max_message_bytes| Hold {
         max_message_bytes,
-        tombstones_kept: tombstones_kept(&effective(&source)),
+        tombstones_kept: tombstones_kept(&source.in_force),
     };
     held.map(hold).map_err(|doubt| {
         StepError::Waiting(format!(
@@ -341,7 +355,7 @@ pub(super) async fn wait_for_hold(stage: &Stage, topic: &Arc<str>) -> Result<Hol
 async fn wait_until_held(
     stage: &Stage,
     topic: &Arc<str>,
-    source: &Configs,
+    source: &SourceTopic,
     known: &[Wanted],
 ) -> Result<Result<usize, String>, StepError> {
     let deadline = Instant::now() + HOLD_DEADLINE;
@@ -360,7 +374,11 @@ async fn wait_until_held(
 }
 
 /// Writes down what the state topic must remember of a topic.
-async fn remember(stage: &Stage, topic: &Arc<str>, value: TopicValue) -> Result<(), StepError> {
+pub(super) async fn remember(
+    stage: &Stage,
+    topic: &Arc<str>,
+    value: TopicValue,
+) -> Result<(), StepError> {
     let written = stage
         .states
         .remember_topic(Arc::clone(&stage.mirror), Arc::clone(topic), value);
@@ -472,7 +490,7 @@ enum Shown {
 async fn leaders_hold(
     stage: &Stage,
     topic: &Arc<str>,
-    source: &Configs,
+    source: &SourceTopic,
     known: &[Wanted],
 ) -> Result<Shown, StepError> {
     let listed = stage.destination.leaders();
@@ -509,7 +527,7 @@ async fn leaders_hold(
         };
         // Brokers of different versions know different keys.
         let exclude = |key: &str| stage.config_exclude.matches(key);
-        let source = topic_configs(&to_be_copied(source, &shown));
+        let source = source.configs(&shown);
         let shown = topic_configs(&shown);
         let missing = to_be_held(&source, &shown, known, exclude);
         if let Some((key, value)) = missing.first() {

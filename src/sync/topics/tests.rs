@@ -52,7 +52,7 @@ fn keeper_of_all(states: Handle) -> (Keeper, watch::Receiver<Arc<TopicSet>>) {
         takeover: None,
         read_only: Arc::new(ReadOnly::new(context.clone(), ReadOnlyPolicy::Detect)),
     };
-    (keeper(context, options, sets), shown)
+    (keeper(context, options, Default::default(), sets), shown)
 }
 
 /// A round in which the source has the first topics and the destination the others, each with one partition.

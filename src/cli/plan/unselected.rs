@@ -1,0 +1,31 @@
+//! The rows of mirrored topics that `mirror.topics` does not select any more. Must not send requests.
+
+use super::rows::{Action, Row};
+use crate::cli::survey::Pair;
+use crate::config::OnUnselected;
+use crate::domain::state::DesiredState;
+
+/// A row for each of these topics.
+pub(in crate::cli) fn rows(pair: &Pair<'_>) -> Vec<Row> {
+    let (mirror, wanted) = (pair.mirror.name.as_str(), &pair.mirror.topics);
+    let mut topics = pair.states.topics(&mirror.into());
+    topics.retain(|name, topic| {
+        topic.desired != DesiredState::Stopped && !wanted.filter.matches(name)
+    });
+    let (action, words) = match wanted.on_unselected {
+        OnUnselected::Stop => (
+            Action::Stop,
+            "a running process that reloads this file stops the topic for good, as truemirror stop does; to prevent that, set \
+             mirror.topics.on_unselected = \"keep\"",
+        ),
+        OnUnselected::Keep => (
+            Action::Leave,
+            "the copy stays read-only and gets no records until the topic is selected again; truemirror stop makes it writable",
+        ),
+    };
+    let row = |name: &str| {
+        let words = format!("mirror.topics does not select this mirrored topic: {words}");
+        pair.row("topic", name, action).remark(words)
+    };
+    topics.keys().map(|name| row(name)).collect()
+}

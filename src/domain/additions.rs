@@ -1,0 +1,121 @@
+//! Topics and partitions that the source added shortly before a stop: decides whether the stop waits for them, and how long. Must not
+//! list a cluster.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::silence::{RECORDS, SILENT};
+use super::state::PartitionState;
+use super::state_log::Addition;
+
+/// A source whose listings fail is gone after this time without any response.
+pub(crate) const UNHEARD: Duration = Duration::from_secs(1);
+
+/// The result of listing the source for a stop.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Listing {
+    /// The number of partitions of each topic that the mirror has or would begin with.
+    Topics(BTreeMap<Arc<str>, i32>),
+    /// The listing is late or has failed. The source may be alive.
+    Unknown,
+    /// The source was unreachable before, and still is.
+    Gone,
+}
+
+impl Listing {
+    /// What the stop of a recorded topic must copy first. `state` gives the recorded state of a partition.
+    pub(crate) fn addition(
+        &self,
+        topic: &str,
+        state: impl Fn(i32) -> PartitionState,
+    ) -> Option<Addition> {
+        let waits = match self {
+            Self::Topics(topics) => {
+                let partitions = topics.get(topic).copied().unwrap_or(0);
+                (0..partitions).any(|index| is_new(state(index)))
+            }
+            Self::Unknown => true,
+            Self::Gone => false,
+        };
+        waits.then_some(Addition::Partitions)
+    }
+}
+
+/// True for a partition whose copy has not begun.
+pub(crate) fn is_new(state: PartitionState) -> bool {
+    matches!(
+        state,
+        PartitionState::Unknown | PartitionState::LogTruncation
+    )
+}
+
+/// The wait of a stop for new partitions.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Wait {
+    /// Time since this process saw the stop.
+    pub(crate) lasted: Duration,
+    /// Time since the last response of the source; `None` before the first.
+    pub(crate) unheard: Option<Duration>,
+    /// Listings of the source that have failed in a row since the stop.
+    pub(crate) failed_listings: u32,
+}
+
+impl Wait {
+    /// Why the stop must go on without the new partitions; `None` while it waits. A single failed request proves nothing.
+    pub(crate) fn is_over(self) -> Option<&'static str> {
+        let unheard = self.unheard.unwrap_or(Duration::MAX).min(self.lasted);
+        if unheard > SILENT || (self.failed_listings > 1 && unheard > UNHEARD) {
+            Some("the source does not answer")
+        } else if self.lasted > RECORDS {
+            Some("the partitions did not become MIRRORING within a minute")
+        } else {
+            None
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use PartitionState::{Failed, LogTruncation, Mirroring, Unknown};
+
+    #[test]
+    fn a_stop_waits_for_partitions_whose_copy_has_not_begun() {
+        let listed = Listing::Topics([("t".into(), 2)].into());
+        for (listing, second, waits) in [
+            (&listed, Mirroring, false),
+            (&listed, Failed, false),
+            (&listed, Unknown, true),
+            (&listed, LogTruncation, true),
+            (&Listing::Unknown, Mirroring, true),
+            (&Listing::Gone, Unknown, false),
+        ] {
+            let state = |index| if index == 1 { second } else { Mirroring };
+            let found = listing.addition("t", state);
+            assert_eq!(found.is_some(), waits, "{listing:?} {second}");
+        }
+        assert_eq!(listed.addition("deleted", |_| Unknown), None);
+    }
+
+    #[test]
+    fn the_wait_ends_with_the_source_or_after_a_minute() {
+        for (lasted, unheard, failed_listings, is_over) in [
+            (0, None, 5, false),
+            (2, None, 1, false),
+            (2, None, 2, true),
+            (2, Some(0), 2, false),
+            (9, Some(600), 0, false),
+            (11, Some(600), 0, true),
+            (59, Some(0), 0, false),
+            (61, Some(0), 0, true),
+        ] {
+            let wait = Wait {
+                lasted: Duration::from_secs(lasted),
+                unheard: unheard.map(Duration::from_secs),
+                failed_listings,
+            };
+            assert_eq!(wait.is_over().is_some(), is_over, "{wait:?}");
+        }
+    }
+}

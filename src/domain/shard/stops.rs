@@ -1,0 +1,133 @@
+//! Records a stop that first copies new partitions of the source, and the end of this wait. Must not decide how long the stop waits.
+
+use std::sync::Arc;
+
+use super::{Draft, Refusal, TopicChange, topic_key};
+use crate::domain::state::DesiredState;
+use crate::domain::state_log::{Addition, TopicValue};
+
+impl Draft<'_> {
+    /// Stops a topic. With [`Addition::Topic`] the topic needs no record yet. A paused topic gets no additions: its copy ends where it is.
+    pub(crate) fn stop_topic(
+        &mut self,
+        mirror: &Arc<str>,
+        topic: &Arc<str>,
+        addition: Option<Addition>,
+        (seen_offset, dry_run): (Option<i64>, bool),
+    ) -> Result<(), Refusal> {
+        let is_active = self.mirror(mirror).is_some_and(|mirror| !mirror.deleting);
+        let (old, stop_adds) = match self.topic(mirror, topic) {
+            None if addition == Some(Addition::Topic) && is_active => {
+                (TopicValue::default(), addition)
+            }
+            known => {
+                self.would_change_topic(mirror, topic, TopicChange::Stop, seen_offset)?;
+                let old = known.cloned().unwrap_or_default();
+                let is_copied = old.desired == DesiredState::Mirroring && old.recreating.is_none();
+                let addition = addition.filter(|_| is_copied);
+                (old, addition.map(|_| Addition::Partitions))
+            }
+        };
+        if !dry_run && old.desired != DesiredState::Stopped {
+            let new = TopicValue {
+                desired: DesiredState::Stopped,
+                stop_adds,
+                ..old
+            };
+            self.put_topic(topic_key(mirror, topic), new);
+        }
+        Ok(())
+    }
+
+    /// Ends the wait of a stop for new partitions. `exists` says that the mirror has created or accepted the destination topic. Otherwise
+    /// a new topic loses its record, because there is nothing to stop.
+    pub(crate) fn end_additions(&mut self, mirror: &Arc<str>, topic: &Arc<str>, exists: bool) {
+        let Some(old) = self.topic(mirror, topic).cloned() else {
+            return;
+        };
+        match old.stop_adds {
+            None => {}
+            Some(Addition::Topic) if !exists => {
+                self.forget_topic(mirror, topic);
+            }
+            Some(Addition::Topic | Addition::Partitions) => {
+                let new = TopicValue {
+                    stop_adds: None,
+                    ..old
+                };
+                self.put_topic(topic_key(mirror, topic), new);
+            }
+        }
+    }
+
+    /// Records an unknown topic as stopped if all topics of the mirror are. True if it did.
+    pub(crate) fn leave_topic(&mut self, mirror: &Arc<str>, topic: &Arc<str>) -> bool {
+        let is_stopped = |value: &TopicValue| value.desired == DesiredState::Stopped;
+        let mut names = self.shard.topics_of(mirror).map(|(name, _)| name);
+        let leaves = self.topic(mirror, topic).is_none()
+            && self.mirror(mirror).is_some_and(|mirror| !mirror.deleting)
+            && names.all(|name| self.topic(mirror, name).is_none_or(is_stopped));
+        if leaves {
+            let stopped = TopicValue {
+                desired: DesiredState::Stopped,
+                ..TopicValue::default()
+            };
+            self.put_topic(topic_key(mirror, topic), stopped);
+        }
+        leaves
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::domain::shard::Shard;
+
+    const NOW: (Option<i64>, bool) = (None, false);
+
+    fn held() -> TopicValue {
+        TopicValue {
+            restored_configs: vec![("retention.ms".into(), None)],
+            ..TopicValue::default()
+        }
+    }
+
+    #[test]
+    fn a_new_topic_keeps_its_stop_only_if_it_was_copied() {
+        let (shard, m, t) = (Shard::default(), Arc::from("m"), Arc::from("t"));
+        for is_copied in [true, false] {
+            let mut draft = Draft::new(&shard);
+            draft.remember_mirror(&m, &"source".into(), false, 1);
+            let unlisted = draft.stop_topic(&m, &t, None, NOW);
+            assert_eq!(unlisted, Err(Refusal::UnknownTopic));
+            let adds = Some(Addition::Topic);
+            draft.stop_topic(&m, &t, adds, (None, true)).unwrap();
+            assert_eq!(draft.topic(&m, &t), None);
+            draft.stop_topic(&m, &t, adds, NOW).unwrap();
+            if is_copied {
+                draft.remember_topic(&m, &t, held());
+            }
+            let waiting = draft.topic(&m, &t).unwrap();
+            assert!(waiting.is_unfinished() && !waiting.is_to_be_given_back());
+            draft.end_additions(&m, &t, is_copied);
+            let ended = draft.topic(&m, &t).map(TopicValue::is_to_be_given_back);
+            assert_eq!(ended, is_copied.then_some(true));
+        }
+    }
+
+    #[test]
+    fn a_paused_topic_gets_no_partitions_and_a_start_ends_the_wait() {
+        let (shard, m, t) = (Shard::default(), Arc::from("m"), Arc::from("t"));
+        let adds = Some(Addition::Partitions);
+        let mut draft = Draft::new(&shard);
+        draft.remember_topic(&m, &t, held());
+        draft.stop_topic(&m, &t, adds, NOW).unwrap();
+        assert_eq!(draft.topic(&m, &t).unwrap().stop_adds, adds);
+        for change in [TopicChange::Start, TopicChange::Pause] {
+            draft.change_topic(&m, &t, change, None).unwrap();
+            assert_eq!(draft.topic(&m, &t).unwrap().stop_adds, None);
+        }
+        draft.stop_topic(&m, &t, adds, NOW).unwrap();
+        assert_eq!(draft.topic(&m, &t).unwrap().stop_adds, None);
+    }
+}

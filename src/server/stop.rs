@@ -1,0 +1,128 @@
+//! Answers a stop. Lists a living source first, so that the stop also copies the topics and partitions that the source added since the
+//! last refresh. Must not ask a cluster itself, nor decide: `domain::additions` and `domain::shard` do.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::FutureExt;
+use futures::future::BoxFuture;
+use tokio::time::timeout;
+use tracing::warn;
+
+use super::changes::{Failure, matcher, seen_offset, topic_result};
+use super::mirror_service::MirrorService;
+use crate::coordinator::messages::{refused, unavailable};
+use crate::domain::additions::Listing;
+use crate::domain::state::PartitionState;
+use crate::domain::state_log::{Addition, MirrorPartition};
+use crate::wire::mirror_rpc::{MirrorTopicResult, StopMirrorTopicsRequest};
+
+/// The stop of recorded topics waits this long for the listing. After that the stop begins, and the mirror's coordinator goes on listing.
+const PROMPT: Duration = Duration::from_millis(500);
+
+/// The sources of this process's mirrors.
+pub(crate) trait Sources: Send + Sync {
+    /// Lists the source of a mirror, within seconds; `None` if this process does not have the mirror.
+    fn list(&self, mirror: &str) -> Option<BoxFuture<'static, Listing>>;
+
+    /// Copies the configs of these topics a last time, within seconds.
+    fn copy_configs(&self, mirror: &str, topics: BTreeSet<Arc<str>>) -> BoxFuture<'static, ()>;
+}
+
+type Outcomes = BTreeMap<Arc<str>, Result<(), Failure>>;
+
+impl MirrorService {
+    pub(super) async fn stop(
+        &self,
+        request: StopMirrorTopicsRequest,
+    ) -> Result<Vec<MirrorTopicResult>, Failure> {
+        let (mirror, model) = (&request.mirror_name, self.inner.states.model());
+        let patterns = matcher(&request.patterns)?;
+        self.known(mirror)?;
+        let named = request.topics.iter().map(|topic| &topic.topic_name);
+        let named: BTreeSet<Arc<str>> = named.cloned().collect();
+        let is_meant = |name: &Arc<str>| named.contains(name) || patterns.matches(name);
+        let recorded: BTreeSet<_> = model.topics(mirror).into_keys().filter(is_meant).collect();
+
+        let listing = self.sources.as_ref().and_then(|all| all.list(mirror));
+        let mut listing = listing.unwrap_or_else(|| async { Listing::Gone }.boxed());
+        let prompt = timeout(PROMPT, &mut listing).await.ok();
+        if let (Some(Listing::Topics(_)), Some(sources)) = (&prompt, &self.sources)
+            && !request.dry_run
+        {
+            sources.copy_configs(mirror, recorded.clone()).await;
+        }
+        let first = prompt.as_ref().unwrap_or(&Listing::Unknown);
+        let additions = recorded.iter().map(|topic| {
+            let state = |index| {
+                let value = model.partition(&MirrorPartition::new(mirror, topic, index));
+                value.map_or(PartitionState::Unknown, |value| value.state)
+            };
+            (Arc::clone(topic), first.addition(topic, state))
+        });
+        let mut outcomes = self.stop_topics(&request, additions.collect()).await?;
+
+        let mut new: BTreeMap<_, _> = named.iter().map(|name| (Arc::clone(name), None)).collect();
+        let begun = self.begun(mirror).into_iter().filter(is_meant);
+        new.extend(begun.map(|name| (name, Some(Addition::Topic))));
+        let listing = match prompt {
+            Some(listing) => listing,
+            None => listing.await,
+        };
+        match listing {
+            Listing::Topics(topics) => {
+                let meant = topics.into_keys().filter(is_meant);
+                new.extend(meant.map(|name| (name, Some(Addition::Topic))));
+            }
+            Listing::Unknown if !request.dry_run && !request.patterns.is_empty() => warn!(
+                %mirror,
+                "the source did not list its topics, so the stop leaves out topics that are newer than the last listing"
+            ),
+            Listing::Unknown | Listing::Gone => {}
+        }
+        new.retain(|name, _| !recorded.contains(name));
+        if !new.is_empty() {
+            let new = new.into_iter().collect();
+            outcomes.extend(self.stop_topics(&request, new).await?);
+        }
+        let results = outcomes.into_iter();
+        Ok(results
+            .map(|(name, outcome)| topic_result(name, outcome))
+            .collect())
+    }
+
+    /// The topics whose partitions have states, unless the mirror refuses them. An existing destination topic gets its record only after
+    /// both logs were found equal.
+    fn begun(&self, mirror: &Arc<str>) -> BTreeSet<Arc<str>> {
+        let model = self.inner.states.model();
+        let partitions = model.partitions_of(mirror).into_keys();
+        let mut topics: BTreeSet<_> = partitions.map(|key| key.partition.topic).collect();
+        let status = (self.inner.status)();
+        let shown = status.mirrors.iter().filter(|one| *one.name == **mirror);
+        for error in shown.flat_map(|one| &one.topic_errors) {
+            topics.remove(&error.topic);
+        }
+        topics.retain(|topic| {
+            model.topic(mirror, topic).is_none()
+                && model.rival(mirror, topic).is_none()
+                && model.stopped_by(mirror, topic).is_none()
+                && model.left_by(mirror, topic, None).is_none()
+        });
+        topics
+    }
+
+    async fn stop_topics(
+        &self,
+        request: &StopMirrorTopicsRequest,
+        topics: Vec<(Arc<str>, Option<Addition>)>,
+    ) -> Result<Outcomes, Failure> {
+        let names: Vec<Arc<str>> = topics.iter().map(|(name, _)| Arc::clone(name)).collect();
+        let (mirror, seen) = (Arc::clone(&request.mirror_name), seen_offset(request));
+        let states = &self.inner.states;
+        let answers = states.stop_topics(mirror, topics, seen, request.dry_run);
+        let answers = answers.await.map_err(unavailable)?.into_iter();
+        let outcomes = answers.map(|answer| answer.map_err(|refusal| refused(&refusal)));
+        Ok(names.into_iter().zip(outcomes).collect())
+    }
+}

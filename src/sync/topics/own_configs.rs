@@ -1,0 +1,71 @@
+//! Carries the configs that no mirror copies, such as `min.insync.replicas`, from a deleted destination topic to the new topic. Must not
+//! delete or create a topic.
+
+use std::sync::Arc;
+
+use super::stage::Stage;
+use super::step::{describe, remember};
+use super::step_error::{StepError, describe_refused};
+use crate::domain::desired::{Values, Wanted, held_configs, is_copied};
+use crate::domain::state_log::TopicValue;
+use crate::kafka::admin::{NewTopic, creatable_topic, topic_configs};
+use crate::kafka::cluster::Lane;
+use crate::kafka::connection::Connection;
+
+const MIN_INSYNC_REPLICAS: &str = "min.insync.replicas";
+
+/// True for a config of the destination's owner. Lists of throttled replicas belong to the replicas of one topic.
+fn is_kept(stage: &Stage, key: &str) -> bool {
+    let exclude = |key: &str| stage.config_exclude.matches(key);
+    let is_held = key.starts_with("message.timestamp.")
+        || key == "max.message.bytes"
+        || held_configs(&Values::new(), &Values::new()).contains_key(key);
+    let is_own = if is_held {
+        exclude(key)
+    } else {
+        !is_copied(key, &exclude)
+    };
+    is_own && !key.ends_with(".replication.throttled.replicas")
+}
+
+/// Adds these configs to the topic's record before the topic is deleted. True if the record has changed.
+pub(super) async fn record(
+    stage: &Stage,
+    topic: &Arc<str>,
+    known: &TopicValue,
+) -> Result<bool, StepError> {
+    let connection = stage.destination.any(Lane::Control).await?;
+    let found = describe(&connection, topic, stage.request_timeout).await?;
+    let found = found.map_err(|refusal| describe_refused(topic, refusal))?;
+    let mut value = known.clone();
+    for (key, own) in topic_configs(&found).own {
+        let is_recorded = known.restored_configs.iter().any(|(one, _)| *one == key);
+        if is_kept(stage, &key) && !is_recorded {
+            value.restored_configs.push((key, Some(own)));
+        }
+    }
+    if value == *known {
+        return Ok(false);
+    }
+    remember(stage, topic, value).await.map(|()| true)
+}
+
+/// The configs of the deleted topic in its record.
+pub(super) fn recorded(stage: &Stage, known: &[Wanted]) -> Values {
+    let kept = known.iter().filter(|(key, _)| is_kept(stage, key));
+    kept.filter_map(|(key, value)| Some((Arc::clone(key), value.clone()?)))
+        .collect()
+}
+
+/// Removes `min.insync.replicas` if the new topic has fewer replicas: nobody could write to it.
+pub(super) async fn fit(stage: &Stage, connection: &Connection, new: &NewTopic, kept: &mut Values) {
+    let wanted = kept.get(MIN_INSYNC_REPLICAS);
+    let Some(wanted) = wanted.and_then(|wanted| wanted.parse::<i16>().ok()) else {
+        return;
+    };
+    let would_be = creatable_topic(connection, new, stage.request_timeout).await;
+    let replicas = would_be.ok().and_then(|topic| topic.replication_factor);
+    if replicas.is_some_and(|replicas| replicas < wanted) {
+        kept.remove(MIN_INSYNC_REPLICAS);
+    }
+}

@@ -1,0 +1,136 @@
+//! Counts the records of the source below the end of a copy that the copy does not have. Equal log ends prove nothing: a source can lose
+//! its tail and take other records at the same offsets. Must not count the records behind the copy.
+
+use std::collections::VecDeque;
+use std::ops::Range;
+use std::time::Duration;
+
+use crate::domain::forecast::Count;
+use crate::domain::types::{TopicId, TopicPartition};
+use crate::kafka::cluster::{Cluster, Lane};
+use crate::kafka::visible::{ReadError, ReadOptions, VisibleReader};
+use crate::kafka::words::differing_parts;
+use crate::wire::records::Record;
+
+/// The time limit of each response.
+const PATIENCE: Duration = Duration::from_secs(5);
+
+/// The most offsets that are compared. Earlier records are counted by their offsets.
+const COMPARED_OFFSETS: i64 = 100_000;
+
+/// The last record is searched in so many offsets, in turn. A log can end with markers and aborted records.
+const WINDOWS: [i64; 3] = [4, 1_000, COMPARED_OFFSETS];
+
+/// One log of a partition.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Log<'c> {
+    pub(super) cluster: &'c Cluster,
+    pub(super) topic_id: TopicId,
+    pub(super) start_offset: i64,
+}
+
+/// Both logs of a partition, up to an offset that both have reached.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Overlap<'c> {
+    pub(super) partition: &'c TopicPartition,
+    pub(super) source: Log<'c>,
+    pub(super) destination: Log<'c>,
+    pub(super) end_offset: i64,
+}
+
+/// How the source's records in a range compare.
+#[derive(Debug, Default)]
+struct Compared {
+    unmatched: i64,
+    /// Whether the copy has the first and the last record; `None` if the range has no record.
+    ends: Option<(bool, bool)>,
+}
+
+impl Overlap<'_> {
+    /// The count if nothing can be compared.
+    pub(super) fn unknown(&self) -> Count {
+        let offsets = self.end_offset.saturating_sub(self.source.start_offset);
+        Count::up_to(offsets.max(0))
+    }
+
+    /// Counts the unmatched records. Unless the partition `is_failed`, an equal last record proves that there are none.
+    pub(super) async fn unmatched(&self, is_failed: bool) -> Result<Count, ReadError> {
+        if !is_failed && self.ends_alike().await? {
+            return Ok(Count::exactly(0));
+        }
+        let range = self.last(COMPARED_OFFSETS, self.source.start_offset);
+        let compared = self.compare(range.clone()).await?;
+        let earlier = match compared.ends {
+            Some((true, _)) if !is_failed => 0,
+            _ => range.start.saturating_sub(self.source.start_offset),
+        };
+        Ok(Count {
+            least: compared.unmatched,
+            most: Some(compared.unmatched.saturating_add(earlier)),
+        })
+    }
+
+    async fn ends_alike(&self) -> Result<bool, ReadError> {
+        let floor = self.source.start_offset.max(self.destination.start_offset);
+        for offsets in WINDOWS {
+            let range = self.last(offsets, floor);
+            if let Some((_, last)) = self.compare(range.clone()).await?.ends {
+                return Ok(last);
+            }
+            if range.start <= floor {
+                break;
+            }
+        }
+        // A copy that begins behind the source's end has none of the source's records.
+        Ok(self.destination.start_offset <= self.end_offset)
+    }
+
+    fn last(&self, offsets: i64, floor: i64) -> Range<i64> {
+        self.end_offset.saturating_sub(offsets).max(floor)..self.end_offset
+    }
+
+    async fn compare(&self, range: Range<i64>) -> Result<Compared, ReadError> {
+        let mut source = self.reader(self.source, &range);
+        let mut destination = self.reader(self.destination, &range);
+        let mut copies: VecDeque<Record> = VecDeque::new();
+        let mut compared = Compared::default();
+        while let Some(batch) = source.next().await? {
+            for record in &batch.records {
+                loop {
+                    while copies
+                        .pop_front_if(|copy| copy.offset < record.offset)
+                        .is_some()
+                    {}
+                    if !copies.is_empty() {
+                        break;
+                    }
+                    let Some(batch) = destination.next().await? else {
+                        break;
+                    };
+                    copies.extend(batch.records);
+                }
+                let is_there = match copies.front().filter(|copy| copy.offset == record.offset) {
+                    Some(copy) => differing_parts(record, copy).is_none(),
+                    // Each side removes old tombstones at its own time.
+                    None if record.value.is_none() => continue,
+                    None => false,
+                };
+                compared.unmatched = compared.unmatched.saturating_add(i64::from(!is_there));
+                let first = compared.ends.map_or(is_there, |(first, _)| first);
+                compared.ends = Some((first, is_there));
+            }
+        }
+        Ok(compared)
+    }
+
+    fn reader(&self, log: Log<'_>, range: &Range<i64>) -> VisibleReader {
+        let options = ReadOptions {
+            request_timeout: PATIENCE,
+            patience: PATIENCE,
+            ..ReadOptions::new(Lane::Compare, true)
+        };
+        let range = range.start.max(log.start_offset)..range.end;
+        let (cluster, partition) = (log.cluster.clone(), self.partition.clone());
+        VisibleReader::new(cluster, partition, log.topic_id, range, options).sparing()
+    }
+}

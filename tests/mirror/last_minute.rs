@@ -1,0 +1,181 @@
+//! A stop and its forecast when the source has changed since the last refresh, or the selection of topics has. Must not look into the
+//! daemon.
+
+use crate::support::daemon::{Daemon, config};
+use crate::support::kafka::{ConfigOf, shared_pair, unique};
+use crate::support::operate::{done, offline, operate, planned, text};
+use crate::support::producer::records;
+use crate::support::steps::{
+    all_ends, arrives, grow, produce, reconfigure, start, wait_config, wait_in,
+};
+
+const STOP: [&str; 5] = ["stop", "--mirror", "test", "--all", "--yes"];
+
+/// The output of a forecast that must refuse `--max-loss 0` because of so many records.
+async fn forecast_of(daemon: &mut Daemon, records: usize) -> String {
+    let dry_run = [&STOP[..4], &["--dry-run", "--max-loss", "0"]].concat();
+    let output = operate(daemon, &dry_run).await;
+    let all = text(&output.stdout) + &text(&output.stderr);
+    assert_eq!(output.status.code(), Some(3), "{all}");
+    let missing = format!("missing records: {records}, --max-loss is 0");
+    assert!(all.contains(&missing), "{all}");
+    all
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_stop_copies_new_partitions_topics_and_configs_also_after_a_kill() {
+    let (source, destination) = shared_pair().await;
+    let [old, new] = ["minute-old", "minute-new"].map(unique);
+    source.create_topic(&old, 1, 1, &[]).await;
+    produce(source, &old, 0, &records(1, 5)).await;
+    let (from, to) = (source.bootstrap(), destination.bootstrap());
+    let rarely =
+        config(&from, &to, &[&old, &new], "").replace("interval = \"1s\"", "interval = \"1h\"");
+    let mut daemon = Daemon::start(&rarely);
+    arrives(source, destination, &[&old]).await;
+    wait_in(&mut daemon, &old, 0, "MIRRORING").await;
+
+    source.create_topic(&new, 1, 1, &[]).await;
+    produce(source, &new, 0, &records(2, 3)).await;
+    grow(source, &old, 2).await;
+    produce(source, &old, 1, &records(3, 4)).await;
+    let (of, day) = (ConfigOf::Topic(old.clone()), "86400000");
+    source
+        .alter_config(&of, &[("retention.ms", Some(day))])
+        .await;
+    forecast_of(&mut daemon, 7).await;
+
+    let printed = done(&mut daemon, &STOP).await;
+    assert!(printed.contains("2 topics stopping"), "{printed}");
+    daemon.kill();
+    daemon.start_again();
+    for (topic, partition) in [(&old, 0), (&old, 1), (&new, 0)] {
+        wait_in(&mut daemon, topic, partition, "STOPPED").await;
+    }
+    // Each partition ends with the control record of the stop.
+    assert_eq!(all_ends(destination, &old).await, [(0, 6), (1, 5)].into());
+    assert_eq!(all_ends(destination, &new).await, [(0, 4)].into());
+    wait_config(destination, &old, "retention.ms", day).await;
+    wait_config(destination, &new, "retention.ms", "604800000").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn after_a_failover_the_mirror_leaves_a_topic_that_both_clusters_create() {
+    let (source, destination) = shared_pair().await;
+    let [old, new] = ["minute-stopped", "minute-both"].map(unique);
+    source.create_topic(&old, 1, 1, &[]).await;
+    let policy = "[mirror.policy]\non_divergence = \"recreate\"\nrescue = false";
+    let (from, to) = (source.bootstrap(), destination.bootstrap());
+    let mut daemon = Daemon::start(&config(&from, &to, &[&old, &new], policy));
+    wait_in(&mut daemon, &old, 0, "MIRRORING").await;
+    done(&mut daemon, &STOP).await;
+    wait_in(&mut daemon, &old, 0, "STOPPED").await;
+    for (cluster, count) in [(destination, 3), (source, 1)] {
+        cluster.create_topic(&new, 1, 1, &[]).await;
+        produce(cluster, &new, 0, &records(count, 4)).await;
+    }
+    daemon
+        .wait_logged(&["WARN", "leaves it to the clients", &new])
+        .await;
+    assert_eq!(all_ends(destination, &new).await, [(0, 4)].into());
+    done(
+        &mut daemon,
+        &["start", "--mirror", "test", "--topics", &new],
+    )
+    .await;
+    wait_in(&mut daemon, &new, 0, "MIRRORING").await;
+    arrives(source, destination, &[&new]).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_forecast_counts_records_that_differ_below_equal_ends() {
+    let (source, destination) = shared_pair().await;
+    let topic = unique("minute-differs");
+    source.create_topic(&topic, 1, 1, &[]).await;
+    produce(source, &topic, 0, &records(1, 5)).await;
+    let mut daemon = start(source, destination, &[&topic]);
+    arrives(source, destination, &[&topic]).await;
+    done(&mut daemon, &["pause", "--mirror", "test", "--all"]).await;
+    wait_in(&mut daemon, &topic, 0, "PAUSED").await;
+    produce(source, &topic, 0, &records(2, 3)).await;
+    produce(destination, &topic, 0, &records(3, 3)).await;
+    let printed = forecast_of(&mut daemon, 3).await;
+    let line = "is PAUSED: a stop loses its missing records (3)";
+    assert!(printed.contains(line), "{printed}");
+
+    done(&mut daemon, &["resume", "--mirror", "test", "--all"]).await;
+    wait_in(&mut daemon, &topic, 0, "FAILED").await;
+    let printed = forecast_of(&mut daemon, 3).await;
+    let line = "partition 0 is FAILED: a stop loses its missing records (3)";
+    assert!(printed.contains(line), "{printed}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_kept_topic_survives_a_typing_error_and_goes_on() {
+    let (source, destination) = shared_pair().await;
+    let topic = unique("minute-typo");
+    source.create_topic(&topic, 1, 1, &[]).await;
+    produce(source, &topic, 0, &records(1, 5)).await;
+    let stopping = config(&source.bootstrap(), &destination.bootstrap(), &[&topic], "");
+    let keeping = stopping.replace("include =", "on_unselected = \"keep\"\ninclude =");
+    let mut daemon = Daemon::start(&keeping);
+    arrives(source, destination, &[&topic]).await;
+
+    let (right, wrong) = (format!("[{topic:?}]"), "[\"minute-*\"]");
+    for (file, action) in [(&stopping, "stop"), (&keeping, "leave")] {
+        let rows = planned(&file.replace(&right, wrong)).await;
+        let row = rows.iter().find(|row| row["name"] == *topic);
+        assert_eq!(row.unwrap()["action"], action, "{rows:#?}");
+    }
+    reconfigure(&daemon, &right, wrong);
+    daemon
+        .wait_logged(&["WARN", "truemirror stop", &topic])
+        .await;
+    let described = done(&mut daemon, &["describe", "--mirror", "test"]).await;
+    assert!(described.contains("does not select"), "{described}");
+    produce(source, &topic, 0, &records(2, 5)).await;
+    reconfigure(&daemon, wrong, &right);
+    arrives(source, destination, &[&topic]).await;
+}
+
+/// The way back is a chain too: its source is a copy whose stop may not have restored the configs yet.
+#[tokio::test(flavor = "multi_thread")]
+async fn the_copy_of_a_held_topic_gets_the_configs_of_the_first_owner() {
+    let (first, middle) = shared_pair().await;
+    let turn = crate::support::pairs::proxied_pair().await;
+    let (last, topic) = (turn.destination, unique("minute-chain"));
+    let own = [("cleanup.policy", "compact"), ("retention.ms", "5000000")];
+    first.create_topic(&topic, 1, 1, &own).await;
+    let mut upstream = start(first, middle, &[&topic]);
+    wait_in(&mut upstream, &topic, 0, "MIRRORING").await;
+    let mut daemon = start(middle, last, &[&topic]);
+    wait_in(&mut daemon, &topic, 0, "MIRRORING").await;
+
+    let (code, printed) = offline("strimzi", &daemon.config_file(), &["--cluster", "us"]).await;
+    assert_eq!(code, Some(0), "{printed}");
+    let spec = "  config:\n    cleanup.policy: \"compact\"\n    retention.ms: \"5000000\"\n";
+    assert!(printed.ends_with(spec), "{printed}");
+    done(&mut daemon, &STOP).await;
+    for (key, value) in own {
+        wait_config(last, &topic, key, value).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_recreated_topic_keeps_the_configs_that_no_mirror_copies() {
+    let (source, destination) = shared_pair().await;
+    let (topic, key) = (unique("minute-own"), "unclean.leader.election.enable");
+    source.create_topic(&topic, 1, 1, &[]).await;
+    destination
+        .create_topic(&topic, 1, 1, &[(key, "true")])
+        .await;
+    produce(source, &topic, 0, &records(1, 5)).await;
+    produce(destination, &topic, 0, &records(2, 3)).await;
+    let policy = "[mirror.policy]\non_divergence = \"recreate\"\nrescue = false";
+    let (from, to) = (source.bootstrap(), destination.bootstrap());
+    let mut daemon = Daemon::start(&config(&from, &to, &[&topic], policy));
+    daemon.wait_logged(&["destination topic recreated"]).await;
+    wait_in(&mut daemon, &topic, 0, "MIRRORING").await;
+    let configs = destination.describe_config(&ConfigOf::Topic(topic)).await;
+    assert_eq!(configs[key], "true");
+}
