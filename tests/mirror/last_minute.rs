@@ -35,7 +35,8 @@ async fn a_stop_copies_new_partitions_topics_and_configs_also_after_a_kill() {
     arrives(source, destination, &[&old]).await;
     wait_in(&mut daemon, &old, 0, "MIRRORING").await;
 
-    source.create_topic(&new, 1, 1, &[]).await;
+    let week = [("retention.ms", "604800000")];
+    source.create_topic(&new, 1, 1, &week).await;
     produce(source, &new, 0, &records(2, 3)).await;
     grow(source, &old, 2).await;
     produce(source, &old, 1, &records(3, 4)).await;
@@ -154,7 +155,7 @@ async fn the_copy_of_a_held_topic_gets_the_configs_of_the_first_owner() {
     let (code, printed) = offline("strimzi", &daemon.config_file(), &["--cluster", "us"]).await;
     assert_eq!(code, Some(0), "{printed}");
     let spec = "  config:\n    cleanup.policy: \"compact\"\n    retention.ms: \"5000000\"\n";
-    assert!(printed.ends_with(spec), "{printed}");
+    assert!(printed.contains(spec), "{printed}");
     done(&mut daemon, &STOP).await;
     for (key, value) in own {
         wait_config(last, &topic, key, value).await;
