@@ -10,11 +10,12 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use crate::config::Config;
-use crate::coordinator::{Handle, MirrorWork, ReadModel};
+use crate::coordinator::{Handle, LastRounds, MirrorWork, ReadModel};
 use crate::domain::additions::Listing;
 use crate::domain::address::Address;
 use crate::domain::desired::TopicSet;
 use crate::domain::error_chain::chain;
+use crate::domain::state::PartitionState;
 use crate::domain::status::{
     GroupStatus, HeldTopic, MemberStatus, MirrorStatus, PartitionStatus, RecordedMirror,
     RecordedPartition, Status,
@@ -236,15 +237,16 @@ impl View {
                 mirrors: mirrors
                     .iter()
                     .map(|mirror| {
-                        let shown = MirrorStatus::clone(&mirror.status.borrow());
+                        let mut shown = MirrorStatus::clone(&mirror.status.borrow());
                         let (model, name) = (view.states.model(), &mirror.configured.name);
+                        shown.elsewhere = elsewhere(model, name, &shown.partitions);
+                        delay_stops(&mut shown, &model.last_rounds(name));
                         MirrorStatus {
                             jobs: mirror.jobs.view(),
                             group_repeats: mirror.jobs.repeats(),
                             stop_estimate_seconds: Some(
                                 mirror.forecaster.stop_time().silent.as_secs_f64(),
                             ),
-                            elsewhere: elsewhere(model, name, &shown.partitions),
                             ..shown
                         }
                     })
@@ -374,6 +376,22 @@ fn recorded<'n>(
     names
         .filter_map(|name| Some((name.to_owned(), of(name)?)))
         .collect()
+}
+
+/// Shows partitions as STOPPING while their groups wait for their last offsets.
+fn delay_stops(mirror: &mut MirrorStatus, rounds: &LastRounds) {
+    let own = (mirror.partitions.iter_mut())
+        .map(|one| (&one.topic, one.partition, &mut one.state, &mut one.reason));
+    let others = (mirror.elsewhere.iter_mut())
+        .map(|one| (&one.topic, one.partition, &mut one.state, &mut one.reason));
+    for (topic, partition, state, reason) in own.chain(others) {
+        if rounds.delays(topic, partition, *state) {
+            (*state, *reason) = (
+                PartitionState::Stopping,
+                Some(LastRounds::REASON.to_owned()),
+            );
+        }
+    }
 }
 
 /// The partitions of a mirror that are in the state topic and not among `own`.

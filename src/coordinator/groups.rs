@@ -1,12 +1,62 @@
-//! Reads and changes the records about the groups of a mirror that this process coordinates. Must not decide what they say.
+//! Reads and changes the facts about groups in the state topic. Must not decide what they say.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use super::handle::{Handle, Unavailable};
+use super::model::ReadModel;
 use crate::domain::group_records::{Ends, GroupKey, GroupRecords, GroupValue};
 use crate::domain::route;
 use crate::domain::shard::Draft;
+use crate::domain::state::PartitionState;
+use crate::domain::types::TopicId;
+
+/// The stopped topics of a mirror whose groups wait for their last offsets, each with the partitions that are not recorded as STOPPED.
+#[derive(Debug)]
+pub(crate) struct LastRounds(BTreeMap<Arc<str>, BTreeSet<i32>>);
+
+impl LastRounds {
+    /// The reason of a partition that [waits](Self::delays).
+    pub(crate) const REASON: &str = "waits for the last copy of group offsets";
+
+    /// True if a partition in this state is shown as STOPPING. Consumers start when a whole topic is STOPPED, so a topic never looks
+    /// like that before their offsets are there.
+    pub(crate) fn delays(&self, topic: &str, partition: i32, state: PartitionState) -> bool {
+        let is_last = |open: &BTreeSet<i32>| open.is_empty() || open.contains(&partition);
+        state == PartitionState::Stopped && self.0.get(topic).is_some_and(is_last)
+    }
+}
+
+impl ReadModel {
+    pub(crate) fn last_rounds(&self, mirror: &Arc<str>) -> LastRounds {
+        let topics = self.topics(mirror).into_iter();
+        let waiting =
+            topics.filter(|(_, topic)| topic.is_to_be_given_back() && !topic.last_round_made);
+        let mut waiting: BTreeMap<_, _> =
+            waiting.map(|(name, _)| (name, BTreeSet::new())).collect();
+        if !waiting.is_empty() {
+            for (key, value) in self.partitions_of(mirror) {
+                let open = waiting.get_mut(&key.partition.topic);
+                if let Some(open) = open.filter(|_| value.state != PartitionState::Stopped) {
+                    open.insert(key.partition.partition);
+                }
+            }
+        }
+        LastRounds(waiting)
+    }
+
+    /// True if a mirror has copied into the topic with this id. Groups have moved to this cluster then, or can have.
+    pub(crate) fn has_copied_into(&self, topic: &Arc<str>, topic_id: TopicId) -> bool {
+        let records = self
+            .mirrors()
+            .into_keys()
+            .filter_map(|mirror| self.topic(&mirror, topic));
+        let stopped = self.stopped_topics(topic).into_iter();
+        let mut ids = (records.map(|record| record.destination_topic_id))
+            .chain(stopped.map(|record| record.destination_topic_id));
+        !topic_id.is_zero() && ids.any(|id| id == topic_id)
+    }
+}
 
 impl Handle {
     async fn ask_about_groups<T: Send + 'static>(
@@ -52,5 +102,25 @@ impl Handle {
             draft.inherit_commits(mirror, &topic, &ends);
         })
         .await
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_whole_topic_is_stopped_only_after_its_last_round() {
+        for (open, delayed) in [
+            (&[][..], [true, true]),
+            (&[1], [false, true]),
+            (&[2], [false, false]),
+        ] {
+            let rounds = LastRounds([("t".into(), open.iter().copied().collect())].into());
+            let delays = |partition| rounds.delays("t", partition, PartitionState::Stopped);
+            assert_eq!([0, 1].map(delays), delayed, "{open:?}");
+            assert!(!rounds.delays("t", 1, PartitionState::Failed));
+            assert!(!rounds.delays("other", 1, PartitionState::Stopped));
+        }
     }
 }

@@ -55,6 +55,7 @@ use tracing::{error, info, warn};
 
 use self::actor::{Actor, Identity, Job};
 pub use self::earlier::Earlier;
+pub(crate) use self::groups::LastRounds;
 use self::handle::Seat;
 pub use self::handle::{Handle, ReadAnswer, Unavailable, WriteAnswer};
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! Reads in the source's state topic which configs of a source topic are truemirror's own. Must not read the configs themselves.
+//! Reads in the source's state topic whether a source topic is a copy, and which of its configs are truemirror's own. Must not read the configs themselves.
 
 use std::sync::{Arc, OnceLock};
 
@@ -13,6 +13,11 @@ pub(crate) struct Upstream(Arc<OnceLock<ReadModel>>);
 impl Upstream {
     pub(crate) fn set(&self, model: &ReadModel) {
         self.0.get_or_init(|| model.clone());
+    }
+
+    /// See [`ReadModel::has_copied_into`].
+    pub(crate) fn has_copied_into(&self, topic: &Arc<str>, topic_id: TopicId) -> bool {
+        (self.0.get()).is_some_and(|model| model.has_copied_into(topic, topic_id))
     }
 
     /// A number that changes with the content.

@@ -330,6 +330,11 @@ impl TopicValue {
                 .is_some_and(|first| partition >= first)
     }
 
+    /// True until the configs are held for a new copy: the topic has belonged to its clients.
+    pub(crate) fn was_with_clients(&self) -> bool {
+        self.restored_configs.is_empty() || self.last_round_made
+    }
+
     /// True for a stopped topic that still has held configs or the ACL that denies Write.
     pub fn is_to_be_given_back(&self) -> bool {
         let is_ours = !self.restored_configs.is_empty() || self.write_denied;

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use super::mirror_service::MirrorService;
+use crate::coordinator::LastRounds;
 use crate::coordinator::messages::refused;
 use crate::domain::read_only::LIFTING;
 use crate::domain::shard::Refusal;
@@ -50,13 +51,16 @@ impl MirrorService {
 
     fn describe_one(&self, name: Arc<str>, shown: Option<&MirrorStatus>) -> DescribedMirror {
         let model = self.inner.states.model();
-        let desired = model.topics(&name);
+        let (rounds, desired) = (model.last_rounds(&name), model.topics(&name));
         let mut partitions: BTreeMap<TopicPartition, DescribedMirrorPartition> = model
             .partitions_of(&name)
             .into_iter()
             .map(|(key, value)| {
                 let topic = desired.get(&key.partition.topic);
-                (key.partition.clone(), recorded(&key, &value, topic))
+                (
+                    key.partition.clone(),
+                    recorded(&key, &value, topic, &rounds),
+                )
             })
             .collect();
         for one in shown.iter().flat_map(|mirror| &mirror.partitions) {
@@ -154,14 +158,18 @@ fn recorded(
     key: &MirrorPartition,
     value: &PartitionValue,
     topic: Option<&TopicValue>,
+    rounds: &LastRounds,
 ) -> DescribedMirrorPartition {
-    let shown = topic.map_or(value.state, |topic| topic.shown(value.state));
-    let lifting = (shown != value.state).then(|| Arc::from(LIFTING));
+    let mut shown = topic.map_or(value.state, |topic| topic.shown(value.state));
+    let mut waits = (shown != value.state).then(|| Arc::from(LIFTING));
+    if rounds.delays(&key.partition.topic, key.partition.partition, shown) {
+        (shown, waits) = (PartitionState::Stopping, Some(LastRounds::REASON.into()));
+    }
     DescribedMirrorPartition {
         partition_index: key.partition.partition,
         state_value: shown.name().into(),
         retry_attempt: value.retry_attempt,
-        error_message: lifting
+        error_message: waits
             .or_else(|| value.error_message.clone())
             .or_else(|| value.doubts.words().map(Arc::from)),
         state_epoch: value.state_epoch,

@@ -25,8 +25,7 @@ use crate::domain::state::{DesiredState, PartitionState};
 use crate::domain::state_log::MirrorPartition;
 use crate::domain::status::JobName;
 use crate::domain::types::{BrokerId, TopicPartition};
-use crate::kafka::cluster::{Lane, Side};
-use crate::kafka::contact::ContactView;
+use crate::kafka::cluster::{Lane, Side, Topics};
 use crate::kafka::group_offsets::{
     GroupCallError, Logs, commit_at, coordinators, has_members, list_groups, logs, read_groups,
     read_offsets_at, refuses_for_members,
@@ -43,6 +42,9 @@ use crate::wire::error_code::ErrorCode;
 
 /// Time between two searches for records of groups that the destination has forgotten.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(3_600);
+
+/// A last round waits this long for a source that has been silent.
+const PROBE: Duration = Duration::from_millis(500);
 
 /// Pause before a last round is repeated, because a coordinator moves or loads.
 const LAST_ROUND_PAUSE: Duration = Duration::from_millis(200);
@@ -110,6 +112,7 @@ async fn run_with(
         ours: OurOffsets::new(),
         same_logs: SameLogs::default(),
         inherited: BTreeMap::new(),
+        started_at: Instant::now(),
         swept_at: Instant::now(),
         shares: BTreeSet::new(),
         said_others: false,
@@ -177,6 +180,7 @@ struct Job {
     same_logs: SameLogs,
     /// The topics with inherited commits, as this job saw them last.
     inherited: BTreeMap<Arc<str>, Ends>,
+    started_at: Instant,
     swept_at: Instant,
     /// The source's share groups, as the last round found them.
     shares: BTreeSet<Arc<str>>,
@@ -210,13 +214,33 @@ impl Job {
 
     /// No later round repairs the last round of a topic, so it is repeated after an error that passes.
     async fn last_round(&mut self, scope: &Scope) {
-        // A process that has just started knows nothing of the source yet.
-        while self.context.source_contact.view() == ContactView::default() {
-            sleep(LAST_ROUND_PAUSE).await;
+        if self.is_source_silent().await {
+            return;
         }
         while let Some(Err(RoundError::Passing(_))) = self.round(scope).await {
             sleep(LAST_ROUND_PAUSE).await;
         }
+    }
+
+    /// True if the source has not answered lately, and does not answer now. A failover must not wait for it.
+    async fn is_source_silent(&self) -> bool {
+        let contact = &self.context.source_contact;
+        let seen = contact.view();
+        let limit = match seen.since_last_answer {
+            _ if seen.error.is_some() => return true,
+            Some(since) if since < LAST_ROUND => return false,
+            Some(_) => PROBE,
+            // A process that has just started has no connection yet.
+            None => LAST_ROUND
+                .saturating_sub(self.started_at.elapsed())
+                .max(PROBE),
+        };
+        let asked = self.context.source.refresh(Topics::Named(Vec::new()));
+        let answers = matches!(timeout(limit, asked).await, Ok(Ok(_)));
+        if answers {
+            contact.answered();
+        }
+        !answers
     }
 
     /// Returns the outcome, or `None` if there was nothing to do.

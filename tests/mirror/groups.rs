@@ -234,7 +234,7 @@ async fn y18_a_stopped_topic_gets_its_groups_a_last_time_and_then_belongs_to_oth
     let stop = stop(&one);
     done(&mut daemon, &stop.each_ref().map(String::as_str)).await;
     wait_in(&mut daemon, &one, 0, "STOPPED").await;
-    wait_offset(destination, &group, &one, 60).await;
+    assert_eq!(offset(destination, &group, &one, 0).await, Some(60));
     assert_eq!(offset(destination, &group, &two, 0).await, None);
     poll_until("the topic is given back", async || {
         let said = daemon.log_lines_with(&["topic has its own configs again", &one]);
@@ -344,7 +344,14 @@ async fn on_the_way_back_the_new_source_replaces_the_old_commits() {
     for (group, offset) in [(reset, 20), (further, 170)] {
         commit(new, group, &[(&topic, 0, offset)], "").await;
     }
-    let _daemon = start(new, old, &[&topic], &topic);
+    let filter = format!("[mirror.groups]\ninterval = \"200ms\"\ninclude = [\"{topic}.*\"]\n");
+    let text = config(&new.bootstrap(), &old.bootstrap(), &[&topic], &filter);
+    let rows = planned(&text).await;
+    for group in [reset, further, beyond] {
+        let row = rows.iter().find(|row| row["name"] == **group);
+        assert_eq!(row.unwrap()["action"], "commit", "{rows:#?}");
+    }
+    let _daemon = Daemon::start(&text);
     for (group, wanted) in [(reset, 20), (further, 170), (beyond, 100)] {
         wait_offset(old, group, &topic, wanted).await;
     }

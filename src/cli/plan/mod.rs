@@ -120,9 +120,7 @@ async fn mirror_rows(pair: &Pair<'_>, taken: &mut BTreeMap<Arc<str>, Arc<str>>) 
     rows.extend(unselected::rows(pair));
     rows.extend(existing_rows(pair, &topics).await);
     rows.extend(read_only::rows(pair, &topics).await);
-    if pair.mirror.groups.sync {
-        rows.extend(groups::rows(pair, &topics).await);
-    }
+    rows.extend(groups::rows(pair, &topics, &rows).await);
     // If all topics are stopped, the mirror has failed over.
     if topics::any_goes_on(&topics) {
         rows.extend(acls::rows(pair).await);

@@ -18,13 +18,14 @@ use crate::domain::desired::{
 use crate::domain::error_chain::chain;
 use crate::domain::state_log::TopicValue;
 use crate::domain::topic_configs::{in_words, still_to_be_restored, to_be_held};
-use crate::domain::types::TopicId;
+use crate::domain::types::{TopicId, TopicPartition};
 use crate::kafka::admin::{
     AdminError, Configs, NewTopic, Refusal, create_partitions, create_topic, describe_configs,
     effective, incremental_alter_configs, topic_configs,
 };
 use crate::kafka::cluster::{Lane, Side};
 use crate::kafka::connection::Connection;
+use crate::kafka::group_offsets::logs;
 use crate::kafka::random::random;
 use crate::kafka::source_topic::SourceTopic;
 use crate::sync::altering::alter;
@@ -283,6 +284,14 @@ pub(super) async fn hold(
         .states
         .topic_here(Arc::clone(&stage.mirror), Arc::clone(topic));
     let known = known.await.map_err(unavailable)?.unwrap_or_default();
+    let is_way_back = stage.upstream.has_copied_into(topic, source_topic_id)
+        || stage
+            .states
+            .model()
+            .has_copied_into(topic, destination_topic_id);
+    if is_way_back && known.was_with_clients() && stage.last_round.is_some() {
+        inherit_commits(stage, topic, count(&here)).await?;
+    }
     let known = known.restored_configs;
     let exclude = |key: &str| stage.config_exclude.matches(key);
     let missing = to_be_held(&source, &found, &known, exclude);
@@ -332,6 +341,24 @@ pub(super) async fn hold(
             HOLD_DEADLINE.as_secs()
         ))),
     }
+}
+
+/// Records that the commits at the destination date from before this copy, with the ends of the logs before the first append.
+async fn inherit_commits(
+    stage: &Stage,
+    topic: &Arc<str>,
+    partitions: i32,
+) -> Result<(), StepError> {
+    let names = (0..partitions).map(|partition| TopicPartition::new(topic, partition));
+    let (logs, _) = logs(&stage.destination, names.clone(), stage.request_timeout).await;
+    let ends = names.map(|name| {
+        let unknown =
+            || StepError::Waiting(format!("the destination does not say where {name} ends"));
+        Ok((name.partition, *logs.get(&name).ok_or_else(unknown)?.end()))
+    });
+    let ends = ends.collect::<Result<_, StepError>>()?;
+    let written = (stage.states).inherit_commits(&stage.mirror, Arc::clone(topic), ends);
+    written.await.map_err(unavailable)
 }
 
 /// Waits until every leader shows the held configs. The mirror's coordinator, another sidecar, puts them in force.
