@@ -311,3 +311,31 @@ async fn topics_that_the_released_version_stopped_go_back_and_forth() {
         assert_eq!(forth.log_lines_with(&["WARN", "record of type"]), [""; 0]);
     }
 }
+
+/// A way back with `"recreate"` deletes the source topic of the stopped mirror for a moment.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_source_topic_may_be_missing_while_its_copy_is_stopped() {
+    let (a, b) = shared_pair().await;
+    let names = ["missing", "witness"].map(unique);
+    let [topic, witness] = &names;
+    for name in &names {
+        a.create_topic(name, 1, 1, &[]).await;
+    }
+    let text = config(&a.bootstrap(), &b.bootstrap(), &[topic, witness], RECREATE);
+    let mut daemon = Daemon::start(&text);
+    for name in &names {
+        wait_in(&mut daemon, name, 0, "MIRRORING").await;
+    }
+    let stop = ["stop", "--mirror", "test", "--topics", topic, "--yes"];
+    done(&mut daemon, &stop).await;
+    wait_in(&mut daemon, topic, 0, "STOPPED").await;
+    for name in &names {
+        a.delete_topic(name).await;
+    }
+    wait_failed(&mut daemon, witness, 0, &["source topic was deleted"]).await;
+    a.create_topic(topic, 1, 1, &[]).await;
+    produce(a, topic, 0, &records(1, 5)).await;
+    let start = ["start", "--mirror", "test", "--topics", topic];
+    done(&mut daemon, &start).await;
+    arrives(a, b, &[topic]).await;
+}

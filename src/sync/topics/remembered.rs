@@ -394,7 +394,7 @@ impl Keeper {
             };
             if value.desired_of(PartitionState::Unknown) == DesiredState::Stopped {
                 is_news |= !std::mem::replace(&mut topic.outdated, true);
-            } else if topic.outdated && topic.missed_at_source == 0 {
+            } else if topic.outdated && !topic.failed_for_good() {
                 self.try_again_soon();
             }
         }

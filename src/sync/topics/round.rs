@@ -315,12 +315,17 @@ impl Keeper {
             .cloned()
             .collect();
         for name in missed {
+            // A way back that recreates the source topic deletes it for a moment.
+            let is_stopped = |value: &PartitionValue| value.state == PartitionState::Stopped;
+            let is_at_rest = self.desired(&name) == DesiredState::Stopped
+                && self.topics.get(&name).is_some_and(|topic| topic.ready)
+                && self.partitions_of(&name).iter().all(is_stopped);
             let Some(topic) = self.topics.get_mut(&name) else {
                 continue;
             };
             let seen = sight(topic.entry.source_topic_id, None, topic.missed_at_source);
             topic.missed_at_source = topic.missed_at_source.saturating_add(1);
-            if topic.failed_for_good() {
+            if topic.failed_for_good() || is_at_rest {
                 continue;
             }
             if seen == Sight::Deleted {

@@ -12,6 +12,7 @@ use truemirror::kafka::cluster::{Cluster, ClusterOptions, Side, Topics};
 use truemirror::takeover::{Cut, Takeover};
 
 use crate::rescue::{only_at, rescue_topics, restored};
+use crate::round_trips::failed_over;
 use crate::support::daemon::{Daemon, config as daemon_config};
 use crate::support::kafka::{ClusterOptions as KafkaOptions, KafkaCluster, shared_pair, unique};
 use crate::support::operate::{check, done, planned};
@@ -20,7 +21,7 @@ use crate::support::process::free_port;
 use crate::support::producer::{Producer, ProducerOptions, TestRecord, records};
 use crate::support::proxy::{Action, Rule};
 use crate::support::segments::{batches, batches_of_replica};
-use crate::support::steps::{all_ends, arrives, produce, wait_in};
+use crate::support::steps::{all_ends, arrives, produce, trim, wait_in};
 
 /// A broker id that no test cluster has.
 const US: i32 = 900;
@@ -216,5 +217,26 @@ async fn a_pause_before_the_cut_keeps_the_records() {
         "5 records, LOST",
     ] {
         assert!(shown.contains(words), "{words} in {shown}");
+    }
+}
+
+/// Retention has worked during a long outage: at the new source beyond the last common offset, or at the old source up to its end.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_late_way_back_rescues_all_records_that_were_never_copied() {
+    let (new, _) = shared_pair().await;
+    let turn = three_sources().await;
+    let old = turn.source;
+    for (trimmed, start, rescued_count) in [(new, 12, 5), (old, 15, 0)] {
+        let topic = unique("cut-late");
+        let lost = failed_over(old, new, &topic, 3).await;
+        trim(trimmed, &topic, start).await;
+        let mut daemon = Daemon::start(&truncating(new, old, &[&topic]));
+        wait_in(&mut daemon, &topic, 0, "MIRRORING").await;
+        arrives(new, old, &[&topic]).await;
+        let mut saved = Vec::new();
+        for name in rescue_topics(old, &topic).await {
+            saved.extend(restored(old, &name).await);
+        }
+        assert_eq!(saved, Vec::from_iter(lost)[..rescued_count]);
     }
 }
