@@ -27,6 +27,7 @@ use crate::kafka::group::GroupHandle;
 use crate::metrics::Metrics;
 use crate::mirror::report::cluster_status;
 use crate::mirror::{self, MirrorParts};
+use crate::removal::Settings;
 use crate::server::ConfiguredMirror;
 use crate::sync::configs::ConfigSync;
 use crate::sync::context::MirrorContext;
@@ -35,6 +36,7 @@ use crate::sync::groups::{self, LastRound};
 use crate::sync::jobs::Jobs;
 use crate::sync::listing::Lister;
 use crate::sync::read_only::{self, ReadOnly};
+use crate::sync::removals::Previews;
 use crate::sync::topics::{self, TopicsOptions};
 use crate::sync::{acls, group_configs, quotas};
 use crate::takeover::Takeover;
@@ -328,7 +330,15 @@ impl Mirrors {
             hold: hold.clone(),
             upstream: upstream.clone(),
         };
+        let takeover = config.destination.takeover.as_ref();
+        let takeover = takeover.map(|table| Takeover::new(destination.clone(), table, connection));
         let view = MirrorView {
+            previews: Previews {
+                context: context.clone(),
+                settings: Arc::new(Settings::of(mirror, connection.request_timeout)),
+                state_topic: config.state.topic.as_str().into(),
+                takeover: takeover.clone(),
+            },
             topics: topics.clone(),
             status: shown,
             configured: ConfiguredMirror {
@@ -360,11 +370,7 @@ impl Mirrors {
             compared: compared.clone(),
             last_round,
             read_only: Arc::clone(&read_only),
-            takeover: config
-                .destination
-                .takeover
-                .as_ref()
-                .map(|table| Takeover::new(destination.clone(), table, connection)),
+            takeover,
         };
         // The sync jobs.
         let mut around: Vec<BoxFuture<'static, ()>> = Vec::new();

@@ -39,7 +39,7 @@ use crate::metrics::Metrics;
 use crate::security::{FileFault, TlsServer, Told, Users};
 use crate::server::{self, Forecasts, ListenerOptions, ListenerSecurity, MirrorService};
 use crate::sync::topics::TopicsError;
-use crate::wire::mirror_rpc::MirrorMember;
+use crate::wire::mirror_rpc::{MirrorMember, RemovalQuery};
 
 /// Why the daemon could not start or did not end well.
 #[derive(Debug, thiserror::Error)]
@@ -421,6 +421,17 @@ fn service(
             Some(async move { forecaster.forecast().await }.boxed())
         })
     };
+    let removals = {
+        let views = views.clone();
+        move |query: RemovalQuery| {
+            let views = views.borrow();
+            let view = views
+                .iter()
+                .find(|view| view.configured.name == query.mirror_name)?;
+            let previews = view.previews.clone();
+            Some(async move { previews.answer(&query).await }.boxed())
+        }
+    };
     let mirrors = move || {
         let views = views.borrow();
         views.iter().map(|view| view.configured.clone()).collect()
@@ -441,6 +452,7 @@ fn service(
         forecasts,
     )
     .with_sources(sources)
+    .with_removals(Arc::new(removals))
 }
 
 fn member(one: &Identity) -> MirrorMember {

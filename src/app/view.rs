@@ -34,6 +34,7 @@ use crate::sync::configs::ConfigSync;
 use crate::sync::forecast::Forecaster;
 use crate::sync::jobs::Jobs;
 use crate::sync::listing::Lister;
+use crate::sync::removals::Previews;
 use crate::wire::mirror_rpc::DescribeClusterMirrorsRequest;
 
 /// Time limit for the connection to another process, and for its answer. The status page waits meanwhile.
@@ -52,6 +53,7 @@ pub(super) struct MirrorView {
     pub(super) forecaster: Forecaster,
     pub(super) lister: Lister,
     pub(super) configs: ConfigSync,
+    pub(super) previews: Previews,
 }
 
 impl MirrorView {

@@ -199,6 +199,7 @@ impl Service for MirrorService {
         DescribeClusterMirrorsResponse {
             mirrors,
             forecasts,
+            removals: self.removals(&request.removal_queries).await,
             lookup_results: lookups,
             members: (self.inner.members)(),
             answering: Some(Arc::clone(&self.inner.sidecar)),

@@ -4,6 +4,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use super::forecast::Forecasts;
+use super::removals::RemovalsSource;
 use super::stop::Sources;
 use crate::config::NameFilter;
 use crate::coordinator::Handle;
@@ -35,6 +36,7 @@ pub type MembersSource = Arc<dyn Fn() -> Vec<MirrorMember> + Send + Sync>;
 pub struct MirrorService {
     pub(super) inner: Arc<Inner>,
     pub(super) sources: Option<Arc<dyn Sources>>,
+    pub(super) removals: Option<RemovalsSource>,
 }
 
 pub(super) struct Inner {
@@ -75,6 +77,7 @@ impl MirrorService {
         Self {
             inner: Arc::new(inner),
             sources: None,
+            removals: None,
         }
     }
 

@@ -15,6 +15,7 @@ pub(crate) mod listing;
 pub mod quotas;
 pub mod read_only;
 mod recorded_groups;
+pub(crate) mod removals;
 mod rights;
 mod rounds;
 mod same_logs;

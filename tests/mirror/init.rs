@@ -145,7 +145,7 @@ async fn tls_and_logins_are_found_out_and_missing_keys_are_named() {
 }
 
 /// Answers questions at a terminal: waits for each text and types the answer behind it. Prints what the terminal showed.
-const TYPIST: &str = r#"
+pub(crate) const TYPIST: &str = r#"
 import os, pty, subprocess, sys
 command, pairs = sys.argv[1].split("\x1f"), sys.argv[2:]
 ours, theirs = pty.openpty()

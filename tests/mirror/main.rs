@@ -50,6 +50,7 @@ mod readers;
 mod recreate;
 mod reload;
 mod remedies;
+mod removal;
 mod removed;
 mod rescue;
 mod round_trips;

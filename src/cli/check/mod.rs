@@ -8,6 +8,7 @@ mod groups;
 mod ports;
 mod prefix;
 mod read_only;
+mod repair;
 mod report;
 mod state;
 mod takeover;
@@ -114,6 +115,7 @@ async fn check_mirror(
         copied::acls(mirror, &source, destination, report).await;
         copied::quotas(mirror, &source, destination, report).await;
         read_only::check(mirror, &source, destination, report).await;
+        repair::check(&pair, &planned, report).await;
         if plan::identity(&pair).is_none() {
             existing_topics(&pair, &planned, report).await;
         }

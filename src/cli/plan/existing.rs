@@ -1,138 +1,147 @@
 //! Topics that exist at the destination before the mirror begins: `run` continues, refuses, truncates or deletes them. Must not compare
-//! records in another way than the owner of a partition does.
+//! records: [`crate::removal`] does.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use futures::{StreamExt, stream};
-
 use super::rows::{Action, Row};
-use super::truncation;
 use crate::cli::survey::topics::{MirrorTopics, TopicPlan, count};
 use crate::cli::survey::{self, Pair};
 use crate::coordinator::Earlier;
-use crate::domain::align::Shared;
-use crate::domain::history::behind_stop;
-use crate::domain::recreate::OnDivergence;
 use crate::domain::state::PartitionState;
 use crate::domain::state_log::MirrorPartition;
-use crate::verify::BothTopics;
-use crate::verify::alignment::Alignment;
+use crate::removal::{Preview, Removal, Settings, Subject, Unknown};
+use crate::takeover::Takeover;
 
-pub(super) const WHAT: &str = "existing topic";
+const WHAT: &str = "existing topic";
 
-/// Partitions that are compared at the same time.
-const COMPARED_AT_ONCE: usize = 4;
-
-/// The topics that exist already and are not mirrored yet.
-pub(super) fn names(pair: &Pair<'_>, topics: &MirrorTopics) -> BTreeSet<Arc<str>> {
-    let states = pair.states.partitions_of(&pair.mirror.name.as_str().into());
-    let mirrored: BTreeSet<&Arc<str>> = states
-        .iter()
-        .filter(|(_, value)| value.state == PartitionState::Mirroring)
-        .map(|(key, _)| &key.partition.topic)
-        .collect();
+/// A row for each existing topic with a partition that is not being copied, or for each partition that `run` truncates.
+pub(in crate::cli) async fn rows(pair: &Pair<'_>, topics: &MirrorTopics) -> Vec<Row> {
+    let settings = Settings::of(pair.mirror, pair.destination.timeout);
+    let mirror = &settings.mirror;
+    let states = |name: &Arc<str>, partitions: i32| {
+        let state = |index| {
+            Some((
+                index,
+                pair.states
+                    .partition(&MirrorPartition::new(mirror, name, index))?,
+            ))
+        };
+        (0..partitions).filter_map(state).collect::<Vec<_>>()
+    };
     let existing = topics.iter().filter(|(name, topic)| {
-        matches!(topic.plan, TopicPlan::Keep { .. }) && !mirrored.contains(name)
+        let TopicPlan::Keep { partitions, .. } = topic.plan else {
+            return false;
+        };
+        let states = states(name, partitions);
+        states.is_empty()
+            || states
+                .iter()
+                .any(|(_, value)| value.state != PartitionState::Mirroring)
     });
-    existing.map(|(name, _)| Arc::clone(name)).collect()
-}
-
-/// A row for each of these topics, or for each partition that `run` truncates.
-pub(super) async fn rows(pair: &Pair<'_>, existing: BTreeSet<Arc<str>>) -> Vec<Row> {
+    let existing: BTreeSet<&Arc<str>> = existing.map(|(name, _)| name).collect();
     if existing.is_empty() {
         return Vec::new();
     }
     // Without the state topic of the source, whole logs are compared.
     let there = survey::state::read(&pair.config.state, pair.source).await;
-    let here = pair.destination.metadata.cluster_id.as_ref();
     let earlier = Earlier {
-        mirror: &pair.mirror.name.as_str().into(),
+        mirror,
         here: pair.states,
-        there: there.as_ref().ok().zip(here),
+        there: there
+            .as_ref()
+            .ok()
+            .zip(pair.destination.metadata.cluster_id.as_ref()),
     };
-    let policy = pair.mirror.policy.on_divergence;
+    let (destination, table) = (&pair.destination.cluster, &pair.config.destination);
+    let takeover = table.takeover.as_ref();
+    let takeover =
+        takeover.map(|takeover| Takeover::new(destination.clone(), takeover, &table.connection));
     let mut rows = Vec::new();
-    for topic in &existing {
-        let both = BothTopics {
+    for name in existing {
+        let [at_source, at_destination] =
+            [pair.source, pair.destination].map(|side| side.metadata.topics.get(name));
+        let Some((at_source, at_destination)) = at_source.zip(at_destination) else {
+            continue;
+        };
+        let partitions = count(at_destination);
+        let subject = Subject {
+            settings: &settings,
             source: &pair.source.cluster,
-            destination: &pair.destination.cluster,
-            source_id: pair.source.metadata.topic_id(topic),
-            destination_id: pair.destination.metadata.topic_id(topic),
+            destination,
+            name,
+            at_source,
+            at_destination,
+            states: &states(name, partitions),
+            shared: &earlier.shared(
+                name,
+                at_source.topic_id,
+                at_destination.topic_id,
+                partitions,
+            ),
+            restored_configs: &pair
+                .states
+                .topic(mirror, name)
+                .unwrap_or_default()
+                .restored_configs,
         };
-        let partitions = pair.destination.metadata.topics.get(topic).map_or(0, count);
-        let shared = earlier.shared(topic, both.source_id, both.destination_id, partitions);
-        let (action, words) = match (verdict(pair, both, topic, &shared).await, policy) {
-            (Verdict::Same, _) => {
-                let words = "the source has all records of the destination";
-                (Action::Continue, words.to_owned())
-            }
-            (Verdict::BehindStop(words), _) => (Action::Continue, words),
-            (Verdict::Unknown(words), _) => (Action::Unknown, words),
-            (Verdict::Fails(words), _) => (Action::Refused, words),
-            (Verdict::Differs(words), OnDivergence::Fail) => {
-                (Action::Refused, format!("{words}; {}", policy.remedy()))
-            }
-            (Verdict::Differs(words), OnDivergence::Recreate) => {
-                let deletes = "run deletes the topic with all its partitions";
-                let words = format!("{words}; {deletes} (on_divergence = \"recreate\")");
-                (Action::Recreate, words)
-            }
-            (Verdict::Differs(words), OnDivergence::Truncate) => {
-                let cuts = truncation::rows(pair, both, topic, &shared).await;
-                if !cuts.is_empty() {
-                    rows.extend(cuts);
-                    continue;
-                }
-                let words = format!("{words}; no partition has an end that run could remove");
-                (Action::Refused, words)
-            }
-        };
-        rows.push(pair.row(WHAT, &**topic, action).remark(words));
+        let row = |action, words: String| pair.row(WHAT, &**name, action).remark(words);
+        match Box::pin(subject.preview(takeover.as_ref())).await {
+            Ok(Preview::Continues(words)) => rows.push(row(Action::Continue, words)),
+            Ok(Preview::Fails(words)) => rows.push(row(Action::Refused, words)),
+            Ok(Preview::Removes(removal)) => rows.extend(removal_rows(pair, name, &removal)),
+            Err(Unknown(words)) => rows.push(row(Action::Unknown, words)),
+        }
     }
     rows
 }
 
-/// The result of comparing a topic with its source. The last variant that a partition has decides.
-#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-enum Verdict {
-    #[default]
-    Same,
-    /// A partition is ahead by the control record of a stop.
-    BehindStop(String),
-    Unknown(String),
-    /// A partition becomes FAILED under every policy.
-    Fails(String),
-    Differs(String),
-}
-
-async fn verdict(
-    pair: &Pair<'_>,
-    both: BothTopics<'_>,
-    topic: &Arc<str>,
-    shared: &[Shared],
-) -> Verdict {
-    let mirror = pair.mirror.name.as_str().into();
-    let (policy, timeout) = (pair.mirror.policy.on_divergence, pair.destination.timeout);
-    let verdicts = stream::iter((0..).take(shared.len())).map(async |index| {
-        let key = MirrorPartition::new(&mirror, topic, index);
-        let state = pair.states.partition(&key).unwrap_or_default();
-        match both.foresee(&key, &state, shared, policy, timeout).await {
-            Alignment::Equal(agreed) => match agreed.source_ends_at {
-                Some(end) => {
-                    Verdict::BehindStop(format!("partition {index}: {}", behind_stop(end)))
-                }
-                None => Verdict::Same,
-            },
-            Alignment::Unavailable(words) => {
-                Verdict::Unknown(format!("partition {index}: {words}"))
-            }
-            Alignment::Stop(failure) => match failure.diverged_at() {
-                Some(_) => Verdict::Differs(format!("partition {index}: {failure}")),
-                None => Verdict::Fails(format!("partition {index}: {failure}")),
-            },
-        }
+fn removal_rows(pair: &Pair<'_>, name: &str, removal: &Removal) -> Vec<Row> {
+    let Removal {
+        reason,
+        cuts,
+        amount,
+        obstacles,
+    } = removal;
+    let row = |action, words: String| pair.row(WHAT, name, action).remark(words);
+    let at_most = if amount.is_exact { "" } else { "at most " };
+    let records = format!("{at_most}{} records", amount.records);
+    let own = amount.only_at_destination;
+    let own = match (own, pair.mirror.policy.rescue) {
+        (0, _) => "no record of the topic exists only at the destination".to_owned(),
+        (_, true) => format!(
+            "{own} records of the topic exist only at the destination, and are saved in a rescue topic first"
+        ),
+        (_, false) => format!(
+            "{own} records of the topic exist only at the destination, and are lost (rescue = false)"
+        ),
+    };
+    if !obstacles.is_empty() {
+        let obstacles: Vec<String> = obstacles.iter().map(|one| pair.in_words(one)).collect();
+        let obstacles = obstacles.join("; ");
+        let words = format!(
+            "{reason}; {own}; run removes none of {records} until this obstacle is gone: {obstacles}"
+        );
+        return vec![row(Action::Refused, words)];
+    }
+    if cuts.is_empty() {
+        let words = format!(
+            "{reason}; run deletes the topic with all its partitions and {records} (on_divergence = \"recreate\"); {own}"
+        );
+        return vec![row(Action::Recreate, words)];
+    }
+    let rows = cuts.iter().map(|(partition, cut)| {
+        let cause = match cut.is_cleaned {
+            true => "compaction has made the whole partition differ from the source",
+            false => "the source does not have them",
+        };
+        let words = format!(
+            "partition {partition}: run removes {} records from offset {} to {}, because {cause} (on_divergence = \"truncate\"); {own}",
+            cut.records,
+            cut.from,
+            cut.end.saturating_sub(1)
+        );
+        row(Action::Truncate, words).from(cut.end.to_string()).to(cut.from.to_string())
     });
-    let verdicts: Vec<Verdict> = verdicts.buffered(COMPARED_AT_ONCE).collect().await;
-    verdicts.into_iter().max().unwrap_or_default()
+    rows.collect()
 }

@@ -11,7 +11,6 @@ mod read_only;
 mod rows;
 mod state;
 mod topics;
-mod truncation;
 pub(super) mod unselected;
 mod users;
 
@@ -20,10 +19,11 @@ use std::sync::Arc;
 
 use clap::Args;
 
+pub(in crate::cli) use self::existing::rows as existing_rows;
 pub use self::rows::{Action, Plan, Row};
 use super::ConfigArgs;
 use super::mirrors::{UnknownMirror, selected};
-use super::survey::topics::{MirrorTopics, look};
+use super::survey::topics::look;
 use super::survey::{self, Pair, reach};
 use crate::config::Config;
 use crate::coordinator::ReadModel;
@@ -130,12 +130,6 @@ async fn mirror_rows(pair: &Pair<'_>, taken: &mut BTreeMap<Arc<str>, Arc<str>>) 
     }
     rows.extend(users::rows(pair).await);
     rows
-}
-
-/// The topics that exist at the destination before the mirror begins.
-pub(in crate::cli) async fn existing_rows(pair: &Pair<'_>, topics: &MirrorTopics) -> Vec<Row> {
-    let existing = existing::names(pair, topics);
-    existing::rows(pair, existing).await
 }
 
 /// A row if the source is the wrong cluster: the mirror does nothing then.

@@ -25,6 +25,7 @@ use crate::kafka::connect::ConnectError;
 use crate::kafka::connection::{Connection, RequestError};
 use crate::kafka::dial::Secured;
 use crate::kafka::quotas::describe_quotas;
+use crate::removal;
 use crate::wire::error_code::ErrorCode;
 
 /// Why something is unknown or refused.
@@ -172,4 +173,14 @@ pub(super) struct Pair<'p> {
     pub(super) destination: &'p Reached,
     /// The content of the state topic; empty if the topic does not exist.
     pub(super) states: &'p ReadModel,
+}
+
+impl Pair<'_> {
+    /// An obstacle to a deletion or a cut, with the command that removes it.
+    pub(super) fn in_words(&self, obstacle: &removal::Obstacle) -> String {
+        obstacle.in_words(|side, operations, resources| match side {
+            Side::Source => self.source.tools.grant(operations, resources),
+            Side::Destination => self.destination.tools.grant(operations, resources),
+        })
+    }
 }
