@@ -13,7 +13,7 @@ use crate::domain::state_log::MirrorPartition;
 use crate::removal::{Preview, Removal, Settings, Subject, Unknown};
 use crate::takeover::Takeover;
 
-const WHAT: &str = "existing topic";
+pub(super) const WHAT: &str = "existing topic";
 
 /// A row for each existing topic with a partition that is not being copied, or for each partition that `run` truncates.
 pub(in crate::cli) async fn rows(pair: &Pair<'_>, topics: &MirrorTopics) -> Vec<Row> {
