@@ -315,11 +315,14 @@ impl TopicValue {
         }
     }
 
+    /// True unless the topic is paused, stopped or being recreated.
+    pub(crate) fn is_copied(&self) -> bool {
+        self.desired == DesiredState::Mirroring && self.recreating.is_none()
+    }
+
     /// True while the topic is mirrored, and its configs are held or soon will be.
     pub fn is_held(&self) -> bool {
-        self.desired == DesiredState::Mirroring
-            && self.recreating.is_none()
-            && !self.restored_configs.is_empty()
+        self.is_copied() && !self.restored_configs.is_empty()
     }
 
     /// True for a partition that was added while the topic was mirrored. Consumers of the copy may read it from its first offset on.

@@ -108,7 +108,7 @@ impl Writer {
             let number = self.partition.partition;
             let now_ms = (self.wall_clock_ms)();
             let marked = records.iter().map(|record| marked(record, number, now_ms));
-            match self.appender.append(marked.collect()).await {
+            match self.appender.append_now(marked.collect()).await {
                 Appended::Yes { base_offset } => {
                     let count = i64::try_from(records.len()).unwrap_or(i64::MAX);
                     self.saved = (base_offset.saturating_add(count), last.saturating_add(1));

@@ -14,7 +14,7 @@ use super::changes::{Failure, matcher, seen_offset, topic_result};
 use super::mirror_service::MirrorService;
 use crate::coordinator::messages::{refused, unavailable};
 use crate::domain::additions::Listing;
-use crate::domain::state::PartitionState;
+use crate::domain::state::{DesiredState, PartitionState};
 use crate::domain::state_log::{Addition, MirrorPartition};
 use crate::wire::mirror_rpc::{MirrorTopicResult, StopMirrorTopicsRequest};
 
@@ -59,7 +59,15 @@ impl MirrorService {
                 let value = model.partition(&MirrorPartition::new(mirror, topic, index));
                 value.map_or(PartitionState::Unknown, |value| value.state)
             };
-            (Arc::clone(topic), first.addition(topic, state))
+            let addition = first.addition(topic, state);
+            let is_left_out = addition.is_some() && matches!(first, Listing::Topics(_)) && model.topic(mirror, topic).is_some_and(|known| known.desired != DesiredState::Stopped && !known.is_copied());
+            if is_left_out && !request.dry_run {
+                warn!(
+                    %mirror, %topic, missing_offsets = %"unknown",
+                    "stopping a topic that is paused or being recreated; the copy lacks the new partitions of the source"
+                );
+            }
+            (Arc::clone(topic), addition)
         });
         let mut outcomes = self.stop_topics(&request, additions.collect()).await?;
 
@@ -76,7 +84,7 @@ impl MirrorService {
                 new.extend(meant.map(|name| (name, Some(Addition::Topic))));
             }
             Listing::Unknown if !request.dry_run && !request.patterns.is_empty() => warn!(
-                %mirror,
+                %mirror, missing_offsets = %"unknown",
                 "the source did not list its topics, so the stop leaves out topics that are newer than the last listing"
             ),
             Listing::Unknown | Listing::Gone => {}

@@ -277,9 +277,9 @@ impl Question {
         if self.shared.fact.is_none() {
             let is_ours = self.is_ours(self.writer_at(start).await?)
                 && self.is_ours(self.writer_at(end.saturating_sub(1)).await?);
-            return Ok((!is_ours).then_some(AlignFailure::NothingInCommon {
+            return Ok((!is_ours).then_some(AlignFailure::NotCopied {
+                offset: start,
                 source_start,
-                destination_end: end,
             }));
         }
         let both = BothTopics {

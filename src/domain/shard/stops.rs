@@ -23,8 +23,7 @@ impl Draft<'_> {
             known => {
                 self.would_change_topic(mirror, topic, TopicChange::Stop, seen_offset)?;
                 let old = known.cloned().unwrap_or_default();
-                let is_copied = old.desired == DesiredState::Mirroring && old.recreating.is_none();
-                let addition = addition.filter(|_| is_copied);
+                let addition = addition.filter(|_| old.is_copied());
                 (old, addition.map(|_| Addition::Partitions))
             }
         };

@@ -125,7 +125,7 @@ impl Keeper {
                 warn!(
                     mirror = %self.stage.mirror, topic = %name, reason,
                     partitions = topic.filter(|topic| topic.ready).map_or(0, |topic| topic.entry.partitions),
-                    source_partitions = stop.listed,
+                    source_partitions = stop.listed, missing_offsets = %"unknown",
                     "stopping without waiting for new partitions of the source; the copy may lack their records"
                 );
             }

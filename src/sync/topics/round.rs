@@ -295,9 +295,9 @@ impl Keeper {
     fn follow_while_stopped(&mut self, name: &Arc<str>, source_topic_id: TopicId) -> bool {
         let is_untouched = |value: &PartitionValue| match value.state {
             PartitionState::LogTruncation => {
-                value.previous_state == PartitionState::Stopped && value.adopted_below < 0
+                is_at_rest(value.previous_state) && value.adopted_below < 0
             }
-            state => state == PartitionState::Stopped,
+            state => is_at_rest(state),
         };
         let follows = self.partitions_of(name).iter().all(is_untouched);
         if let Some(topic) = self.topics.get_mut(name).filter(|_| follows) {
@@ -316,16 +316,18 @@ impl Keeper {
             .collect();
         for name in missed {
             // A way back that recreates the source topic deletes it for a moment.
-            let is_stopped = |value: &PartitionValue| value.state == PartitionState::Stopped;
-            let is_at_rest = self.desired(&name) == DesiredState::Stopped
+            let is_stopped = self.desired(&name) == DesiredState::Stopped
                 && self.topics.get(&name).is_some_and(|topic| topic.ready)
-                && self.partitions_of(&name).iter().all(is_stopped);
+                && self
+                    .partitions_of(&name)
+                    .iter()
+                    .all(|value| is_at_rest(value.state));
             let Some(topic) = self.topics.get_mut(&name) else {
                 continue;
             };
             let seen = sight(topic.entry.source_topic_id, None, topic.missed_at_source);
             topic.missed_at_source = topic.missed_at_source.saturating_add(1);
-            if topic.failed_for_good() || is_at_rest {
+            if topic.failed_for_good() || is_stopped {
                 continue;
             }
             if seen == Sight::Deleted {
@@ -338,6 +340,11 @@ impl Keeper {
             }
         }
     }
+}
+
+/// True for a partition that was stopped or never begun.
+fn is_at_rest(state: PartitionState) -> bool {
+    matches!(state, PartitionState::Stopped | PartitionState::Unknown)
 }
 
 fn is_led(topic: &TopicMetadata) -> bool {
