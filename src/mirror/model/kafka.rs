@@ -8,15 +8,10 @@ use std::time::Duration;
 use bytes::{Buf, Bytes};
 use futures::FutureExt;
 use futures::future::BoxFuture;
-use kafka_protocol::messages::describe_configs_response::{
-    DescribeConfigsResourceResult, DescribeConfigsResult,
-};
 use kafka_protocol::messages::metadata_response::{
     MetadataResponseBroker, MetadataResponsePartition, MetadataResponseTopic,
 };
-use kafka_protocol::messages::{
-    DescribeConfigsRequest, DescribeConfigsResponse, MetadataRequest, MetadataResponse,
-};
+use kafka_protocol::messages::{DescribeConfigsRequest, MetadataRequest, MetadataResponse};
 use kafka_protocol::protocol::StrBytes;
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
@@ -26,6 +21,7 @@ use tokio::time::{Instant, sleep, timeout_at};
 use tokio_util::task::TaskTracker;
 use tracing::trace;
 
+use super::configs::configs;
 use super::log::Log;
 use crate::domain::types::{BrokerId, LeaderEpoch, TopicId};
 use crate::kafka::cluster::Side;
@@ -686,21 +682,4 @@ fn versions() -> ApiVersionsResponse {
         api_keys: api_keys.collect(),
         ..Default::default()
     }
-}
-
-fn configs(body: DescribeConfigsRequest) -> DescribeConfigsResponse {
-    let results = body.resources.into_iter().map(|resource| {
-        let config = |name: &'static str, value: &'static str| {
-            let config = DescribeConfigsResourceResult::default().with_name(name.into());
-            config.with_value(Some(value.into()))
-        };
-        DescribeConfigsResult::default()
-            .with_resource_type(resource.resource_type)
-            .with_resource_name(resource.resource_name)
-            .with_configs(vec![
-                config("producer.id.expiration.ms", "86400000"),
-                config("cleanup.policy", "delete"),
-            ])
-    });
-    DescribeConfigsResponse::default().with_results(results.collect())
 }

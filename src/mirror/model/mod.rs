@@ -7,6 +7,7 @@
 //!
 //! This file has the events, `schedule` their order, and `promises` the invariants.
 
+mod configs;
 mod kafka;
 mod log;
 mod process;
