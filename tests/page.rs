@@ -188,10 +188,14 @@ async fn a_rescue_that_waits_for_a_right_gets_no_advice_to_delete() {
             .to_owned(),
     );
     let page = opened(status, Access::default(), "").await;
-    for words in ["remove this obstacle", "Retry: no command is needed"] {
+    for words in [
+        "Remedy: </b>remove this obstacle",
+        "Retry: no command is needed",
+    ] {
         assert!(page.contains(words), "{words} in {page}");
     }
-    assert!(!page.contains("--delete"), "{page}");
+    // The page also carries the text of the manual, which it does not show.
+    assert!(!page.contains("<pre>kafka-topics.sh"), "{page}");
 }
 
 #[tokio::test]

@@ -3,13 +3,14 @@
 use std::fmt;
 use std::sync::Arc;
 
+use futures::future::BoxFuture;
+
 use super::forecast::Forecasts;
-use super::removals::RemovalsSource;
 use super::stop::Sources;
 use crate::config::NameFilter;
 use crate::coordinator::Handle;
 use crate::domain::status::Status;
-use crate::wire::mirror_rpc::MirrorMember;
+use crate::wire::mirror_rpc::{MirrorMember, MirrorRemovals, RemovalQuery};
 
 /// A mirror in the configuration of this process.
 #[derive(Clone, Debug)]
@@ -30,6 +31,10 @@ pub type StatusSource = Arc<dyn Fn() -> Status + Send + Sync>;
 
 /// The other processes of the destination, and this one.
 pub type MembersSource = Arc<dyn Fn() -> Vec<MirrorMember> + Send + Sync>;
+
+/// Previews removals; `None` if this process does not have the mirror.
+pub(super) type RemovalsSource =
+    Arc<dyn Fn(RemovalQuery) -> Option<BoxFuture<'static, MirrorRemovals>> + Send + Sync>;
 
 /// The calls, answered by this process. Cheap to clone.
 #[derive(Clone)]

@@ -1,15 +1,7 @@
 //! Answers which records a command would remove at the destination. Must not ask a cluster itself: the source of previews does.
 
-use std::sync::Arc;
-
-use futures::future::BoxFuture;
-
-use super::mirror_service::MirrorService;
+use super::mirror_service::{MirrorService, RemovalsSource};
 use crate::wire::mirror_rpc::{MirrorRemovals, RemovalQuery};
-
-/// Answers a query; `None` if this process does not have the mirror.
-pub(super) type RemovalsSource =
-    Arc<dyn Fn(RemovalQuery) -> Option<BoxFuture<'static, MirrorRemovals>> + Send + Sync>;
 
 impl MirrorService {
     /// The service with previews of removals.

@@ -24,7 +24,7 @@ const FOLLOWED_ELSEWHERE: [(&str, &str, &str); 10] = [
     ("the destination topic was deleted", "states", "a_failure_and_its_reason_survive"),
     ("is not equal to the source at offset", "verifying", "a_copied_record_that_is_another"),
     ("being deleted and created anew", "recreate", "a_foreign_record_goes_with_its_topic"),
-    ("truemirror waits at an obstacle", "removal", "nothing_is_deleted_before"),
+    ("waits at an obstacle", "removal", "nothing_is_deleted_before"),
     ("are to be removed", "takeover/mod", "a_transaction_goes_as_a_whole"),
     ("removes records that only the destination topic has", "takeover/long/mod", "the_way_back_after"),
     ("the source refuses Fetch", "secure", "x07_"),
