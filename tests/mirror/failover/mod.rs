@@ -1,6 +1,8 @@
 //! Consumers that move to the destination when the source dies: three clients that share no code read on with their groups where they had
 //! committed. Must not read with the daemon's code.
 
+mod long;
+
 use std::time::Duration;
 
 use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
