@@ -213,7 +213,9 @@ async fn fail_over_unplanned(
     }
     to.until(DESCRIBE, &[TOPIC]).await;
     assert!(!to.loses_nothing().await, "the loss is unknown");
-    tokio::join!(to.stop(), producers.end(), consumers.end());
+    // A consumer cannot leave its group before the cluster returns, so the test does not wait for it.
+    drop(consumers);
+    tokio::join!(to.stop(), producers.end());
 }
 
 /// Starts the copy from the active cluster into the other cluster. Returns whether truemirror has cut the topic, and whether it has deleted it. Both are as foreseen.
