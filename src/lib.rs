@@ -190,6 +190,7 @@ pub mod coordinator;
 pub mod domain;
 pub(crate) mod host;
 pub mod http;
+mod journey;
 pub mod kafka;
 pub mod metrics;
 pub mod mirror;

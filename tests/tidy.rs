@@ -55,6 +55,10 @@ const MAY_IMPORT: &[(&str, &[&str])] = &[
     ("domain", &[]),
     ("host", &[]),
     (
+        "journey",
+        &["app", "cli", "config", "domain", "kafka", "metrics", "wire"],
+    ),
+    (
         "http",
         &["config", "domain", "metrics", "mirror", "security", "wire"],
     ),

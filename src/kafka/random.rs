@@ -44,6 +44,7 @@ pub(crate) fn seeded_runtime(seed: u64) -> tokio::runtime::Runtime {
     tokio::runtime::Builder::new_current_thread()
         .enable_time()
         .start_paused(true)
+        .unhandled_panic(tokio::runtime::UnhandledPanic::ShutdownRuntime)
         .rng_seed(tokio::runtime::RngSeed::from_bytes(&seed.to_be_bytes()))
         .build()
         .unwrap()

@@ -1,0 +1,62 @@
+//! The deletions and truncations that `plan` and the dry run of `start` have shown to the operator.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use serde_json::Value;
+use tracing::info;
+
+use super::kafka::Destruction;
+
+#[derive(Debug, Default)]
+pub(super) struct Announcements {
+    certain: BTreeSet<(Arc<str>, Destruction)>,
+    /// A command has said that it could not compare some logs.
+    has_unknown: bool,
+}
+
+impl Announcements {
+    /// From the rows of `plan --json`.
+    pub(super) fn of_plan(rows: &[Value]) -> Self {
+        let mut announced = Self::default();
+        for row in rows {
+            let text = |field: &str| row[field].as_str().unwrap();
+            if text("what") == "existing topic" {
+                info!("plan: {row}");
+            }
+            match text("action") {
+                "recreate" => announced.add(text("name"), Destruction::Deleted),
+                "truncate" if !text("remark").contains("removes 0 records") => {
+                    announced.add(text("name"), Destruction::Truncated)
+                }
+                "unknown" if !text("what").contains("user") => announced.has_unknown = true,
+                _ => {}
+            }
+        }
+        announced
+    }
+
+    pub(super) fn add_dry_run(&mut self, output: &str) {
+        for (topic, words) in output
+            .lines()
+            .filter_map(|line| line.split_once(": truemirror would "))
+        {
+            if words.contains("unknown number") {
+                self.has_unknown = true;
+            } else if words.starts_with("DELETE") {
+                self.add(topic, Destruction::Deleted);
+            } else if !words.starts_with("REMOVE 0 records") {
+                self.add(topic, Destruction::Truncated);
+            }
+        }
+    }
+
+    fn add(&mut self, topic: &str, destruction: Destruction) {
+        self.certain.insert((topic.into(), destruction));
+    }
+
+    /// True if exactly the announced topics have lost records.
+    pub(super) fn are(&self, destroyed: &BTreeSet<(Arc<str>, Destruction)>) -> bool {
+        self.certain == *destroyed || (self.has_unknown && self.certain.is_subset(destroyed))
+    }
+}

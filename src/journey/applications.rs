@@ -1,0 +1,353 @@
+//! The applications of the active cluster: plain and transactional producers, and consumer groups that remember every record that they
+//! have read. Each record has a number of its own as its value. Must not know truemirror.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use tracing::{debug, info};
+
+use super::chance::{below, chance, offset_between, one_of};
+use super::kafka::log::Log;
+use super::kafka::{Commit, Configs, Kafka, State};
+use crate::domain::types::{BatchHeader, Codec, ProducerEpoch, ProducerId, TopicPartition};
+use crate::wire::encode::{BatchOptions, encode_batch};
+use crate::wire::records::Record;
+
+/// The numbers of records.
+pub(super) type Numbers = BTreeSet<u64>;
+
+pub(super) const GROUPS: [&str; 2] = ["billing", "counts"];
+
+/// Both clusters give out the same producer ids.
+const TRANSACTIONAL: [ProducerId; 2] = [ProducerId(1), ProducerId(2)];
+
+const TOPIC_CONFIGS: [&[(&str, &str)]; 6] = [
+    &[],
+    &[("retention.ms", "3600000")],
+    &[("retention.ms", "-1"), ("max.message.bytes", "2000000")],
+    &[("cleanup.policy", "compact")],
+    &[("cleanup.policy", "compact,delete")],
+    &[("message.timestamp.type", "LogAppendTime")],
+];
+
+/// A topic as its first owner has created it.
+#[derive(Debug)]
+pub(super) struct Topic {
+    /// All values in force.
+    pub(super) configs: Configs,
+    pub(super) partitions: usize,
+}
+
+#[derive(Debug, Default)]
+struct Transaction {
+    partitions: BTreeSet<TopicPartition>,
+    records: Numbers,
+}
+
+#[derive(Debug)]
+pub(super) struct Applications {
+    cluster: Kafka,
+    is_running: bool,
+    topics: BTreeMap<Arc<str>, Topic>,
+    /// Partitions without new records until the next failover.
+    quiet: BTreeSet<TopicPartition>,
+    written: u64,
+    transactions: BTreeMap<ProducerId, Transaction>,
+    acknowledged: Numbers,
+    /// Records that retention, compaction or the loss of a disk has removed somewhere.
+    expired: Numbers,
+    /// By group: the records that it has read, or that an operator has let it pass.
+    read: [Numbers; 2],
+    /// The second group is of the type `streams`.
+    has_streams_group: bool,
+    /// The second group commits in transactions, so it always has an open commit.
+    has_open_commit: bool,
+}
+
+/// The number of a record of the applications.
+pub(super) fn number(record: &Record) -> Option<u64> {
+    str::from_utf8(record.value.as_ref()?).ok()?.parse().ok()
+}
+
+pub(super) fn numbers(log: &Log) -> Numbers {
+    log.committed().iter().filter_map(number).collect()
+}
+
+fn log<'s>(state: &'s mut State, partition: &TopicPartition) -> &'s mut Log {
+    let found = state.partition(&partition.topic, partition.partition);
+    &mut found
+        .unwrap_or_else(|_| panic!("the active cluster has lost {partition}"))
+        .log
+}
+
+impl Applications {
+    pub(super) fn new(cluster: Kafka) -> Self {
+        Self {
+            cluster,
+            is_running: false,
+            topics: BTreeMap::new(),
+            quiet: BTreeSet::new(),
+            written: 0,
+            transactions: BTreeMap::new(),
+            acknowledged: Numbers::new(),
+            expired: Numbers::new(),
+            read: Default::default(),
+            has_streams_group: chance(15),
+            has_open_commit: chance(15),
+        }
+    }
+
+    pub(super) fn topics(&self) -> &BTreeMap<Arc<str>, Topic> {
+        &self.topics
+    }
+
+    pub(super) fn partitions(&self) -> Vec<TopicPartition> {
+        let topics = self.topics.iter();
+        let partitions = topics.flat_map(|(name, topic)| {
+            (0..)
+                .take(topic.partitions)
+                .map(|partition| TopicPartition {
+                    topic: Arc::clone(name),
+                    partition,
+                })
+        });
+        partitions.collect()
+    }
+
+    pub(super) fn is_running(&self) -> bool {
+        self.is_running
+    }
+
+    pub(super) fn has_open_transaction(&self) -> bool {
+        !self.transactions.is_empty()
+    }
+
+    /// The acknowledged records that must still exist.
+    pub(super) fn needed(&self) -> Numbers {
+        &self.acknowledged - &self.expired
+    }
+
+    pub(super) fn expire(&mut self, records: impl IntoIterator<Item = u64>) {
+        self.expired.extend(records);
+    }
+
+    /// Starts the applications at a cluster. They create the topics and partitions that it lacks.
+    pub(super) fn start_at(&mut self, cluster: &Kafka) {
+        info!("the applications start at {}", cluster.state().name);
+        (self.cluster, self.is_running) = (cluster.clone(), true);
+        self.transactions.clear();
+        let share = one_of(&[0, 30, 100]);
+        self.quiet = self
+            .partitions()
+            .into_iter()
+            .filter(|_| chance(share))
+            .collect();
+        cluster.change(|state| {
+            for (name, topic) in &self.topics {
+                let mut own = topic.configs.clone();
+                own.retain(|key, value| state.defaults[key] != *value);
+                state.create_topic(name, topic.partitions, own);
+                state.topics.get_mut(name).unwrap().widen(topic.partitions);
+            }
+            for group in GROUPS {
+                state.group(group).has_consumers = true;
+            }
+            state.group(GROUPS[1]).is_streams = self.has_streams_group;
+        });
+        for partition in self.partitions() {
+            for group in 0..GROUPS.len() {
+                self.position(group, &partition);
+            }
+        }
+    }
+
+    /// Stops the applications. Producers that crash leave their transactions open.
+    pub(super) fn stop(&mut self, crashes: bool) {
+        info!(crashes, "the applications stop");
+        if !crashes {
+            for producer in TRANSACTIONAL {
+                self.end_transaction(producer, true);
+            }
+        }
+        self.is_running = false;
+        self.cluster.change(|state| {
+            for group in GROUPS {
+                state.group(group).has_consumers = false;
+                state.group(group).unstable.clear();
+            }
+        });
+    }
+
+    pub(super) fn add_topic(&mut self) {
+        let name: Arc<str> = format!("t{}", self.topics.len()).into();
+        let own = one_of(&TOPIC_CONFIGS).iter();
+        let own: Configs = own
+            .map(|(key, value)| ((*key).into(), (*value).into()))
+            .collect();
+        let partitions = 1 + below(2);
+        info!(topic = %name, partitions, ?own, "the applications create a topic");
+        let mut configs = self.cluster.state().defaults.clone();
+        configs.extend(own.clone());
+        self.cluster
+            .change(|state| state.create_topic(&name, partitions, own));
+        self.topics.insert(
+            name,
+            Topic {
+                configs,
+                partitions,
+            },
+        );
+    }
+
+    pub(super) fn add_partition(&mut self) {
+        let name = one_of(&self.partitions()).topic;
+        let topic = self.topics.get_mut(&name).unwrap();
+        topic.partitions += 1;
+        info!(topic = %name, topic.partitions, "the applications add a partition");
+        self.cluster
+            .change(|state| state.topics.get_mut(&name).unwrap().widen(topic.partitions));
+    }
+
+    /// A producer writes a batch, or ends its transaction.
+    pub(super) fn write(&mut self) {
+        let producer = chance(40).then(|| one_of(&TRANSACTIONAL));
+        if let Some(producer) = producer.filter(|_| chance(50)) {
+            return self.end_transaction(producer, chance(65));
+        }
+        let partition = one_of(&self.partitions());
+        if self.quiet.contains(&partition) {
+            return;
+        }
+        let written = self.written + 1..=self.written + one_of(&[1, 1, 2, 4]);
+        self.written = *written.end();
+        let mut options = BatchOptions::plain(Codec::None);
+        if let Some(producer_id) = producer {
+            let transaction = self.transactions.entry(producer_id).or_default();
+            transaction.partitions.insert(partition.clone());
+            transaction.records.extend(written.clone());
+            options = BatchOptions {
+                flags: BatchHeader::TRANSACTIONAL,
+                producer_id,
+                producer_epoch: ProducerEpoch(0),
+                base_sequence: self.written.try_into().unwrap(),
+                ..options
+            };
+        } else {
+            self.acknowledged.extend(written.clone());
+        }
+        self.cluster.change(|state| {
+            let records = (0..).zip(written.clone()).map(|(offset, number)| Record {
+                offset,
+                timestamp: state.now_ms(),
+                key: Some(format!("k{}", below(6)).into()),
+                value: Some(number.to_string().into()),
+                headers: Vec::new(),
+            });
+            let records: Vec<Record> = records.collect();
+            let log = log(state, &partition);
+            let base = log.end();
+            if state.config(&partition.topic, "message.timestamp.type") == "LogAppendTime" {
+                options.flags |= BatchHeader::LOG_APPEND_TIME;
+            }
+            debug!(%partition, base, ?written, ?producer, "a producer writes");
+            self::log(state, &partition).append(&encode_batch(&records, 0, &options).unwrap());
+        });
+    }
+
+    fn end_transaction(&mut self, producer: ProducerId, commits: bool) {
+        let Some(transaction) = self.transactions.remove(&producer) else {
+            return;
+        };
+        debug!(%producer, commits, "a transaction ends");
+        self.cluster.change(|state| {
+            let now = state.now_ms();
+            for partition in &transaction.partitions {
+                let log = log(state, partition);
+                log.end_transaction((producer, ProducerEpoch(0)), commits, now)
+                    .unwrap();
+            }
+        });
+        if commits {
+            self.acknowledged.extend(transaction.records);
+        }
+    }
+
+    /// The offset at which a group goes on; without a commit, the start of the log. No unread record may lie below it.
+    fn position(&self, group: usize, partition: &TopicPartition) -> i64 {
+        let (name, mut state) = (GROUPS[group], self.cluster.state());
+        let committed = state.group(name).offsets.get(partition);
+        let committed = committed.map_or(0, |commit| commit.offset);
+        let log = log(&mut state, partition);
+        assert!(
+            committed <= log.end(),
+            "a group would skip new records: {name} is at offset {committed} of {partition}, which ends at {}",
+            log.end()
+        );
+        let mut passed = log.committed();
+        passed.retain(|record| record.offset < committed);
+        for record in passed {
+            let is_known =
+                |number| self.read[group].contains(&number) || self.expired.contains(&number);
+            assert!(
+                number(&record).is_none_or(is_known),
+                "a group skips a record: {name} is at offset {committed} of {partition} and has not read offset {}",
+                record.offset
+            );
+        }
+        committed.max(log.start())
+    }
+
+    /// A group reads some records and commits.
+    pub(super) fn consume(&mut self) {
+        let (group, partition) = (below(GROUPS.len()), one_of(&self.partitions()));
+        let from = self.position(group, &partition);
+        let stable = log(&mut self.cluster.state(), &partition)
+            .last_stable()
+            .max(from);
+        self.commit(
+            group,
+            &partition,
+            one_of(&[stable, offset_between(from, stable)]),
+        );
+        if group == 1 && self.has_open_commit {
+            self.cluster.state().group(GROUPS[group]).unstable = [partition].into();
+        }
+    }
+
+    /// An operator sets the offset of a group, forwards or backwards.
+    pub(super) fn reset_group(&mut self) {
+        let (group, partition) = (below(GROUPS.len()), one_of(&self.partitions()));
+        self.position(group, &partition);
+        let mut state = self.cluster.state();
+        let log = log(&mut state, &partition);
+        let offset = offset_between(log.start(), log.last_stable());
+        drop(state);
+        info!(group = GROUPS[group], %partition, offset, "an operator resets a group");
+        self.commit(group, &partition, offset);
+    }
+
+    fn commit(&mut self, group: usize, partition: &TopicPartition, offset: i64) {
+        debug!(group = GROUPS[group], %partition, offset, "a group commits");
+        let mut state = self.cluster.state();
+        let log = log(&mut state, partition);
+        let mut passed = log.committed();
+        passed.retain(|record| record.offset < offset);
+        self.read[group].extend(passed.iter().filter_map(number));
+        let commit = Commit {
+            offset,
+            metadata: String::new(),
+            leader_epoch: log.last_epoch().0,
+        };
+        state
+            .group(GROUPS[group])
+            .offsets
+            .insert(partition.clone(), commit);
+    }
+
+    /// The producers end their transactions, so that every record is decided.
+    pub(super) fn end_transactions(&mut self) {
+        for producer in TRANSACTIONAL {
+            self.end_transaction(producer, chance(65));
+        }
+    }
+}

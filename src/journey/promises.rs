@@ -1,0 +1,174 @@
+//! The facts that must hold between a source and its copy. Reads the clusters directly, not through truemirror.
+
+use std::collections::BTreeMap;
+
+use super::applications::{Applications, GROUPS, Numbers, number, numbers};
+use super::kafka::Kafka;
+use super::kafka::log::Log;
+use crate::domain::types::TopicPartition;
+use crate::wire::records::Record;
+
+/// A source and its copy.
+pub(super) struct Pair<'a> {
+    pub(super) source: Kafka,
+    pub(super) copy: Kafka,
+    pub(super) applications: &'a Applications,
+}
+
+impl Pair<'_> {
+    /// The needed records that the source has and the copy lacks.
+    pub(super) fn missing(&self) -> Numbers {
+        let records = |cluster: &Kafka| -> Numbers {
+            let mut state = cluster.state();
+            let partitions = self.applications.partitions().into_iter();
+            let logs = partitions.filter_map(|one| {
+                Some(numbers(
+                    &state.partition(&one.topic, one.partition).ok()?.log,
+                ))
+            });
+            logs.flatten().collect()
+        };
+        &(&records(&self.source) - &records(&self.copy)) & &self.applications.needed()
+    }
+
+    /// The last stable offsets of the source.
+    pub(super) fn source_ends(&self) -> Vec<(TopicPartition, i64)> {
+        let mut source = self.source.state();
+        let ends = self
+            .applications
+            .partitions()
+            .into_iter()
+            .filter_map(|one| {
+                let end = source
+                    .partition(&one.topic, one.partition)
+                    .ok()?
+                    .log
+                    .last_stable();
+                Some((one, end))
+            });
+        ends.collect()
+    }
+
+    pub(super) fn has_reached(&self, ends: &[(TopicPartition, i64)]) -> Result<(), String> {
+        let mut copy = self.copy.state();
+        let mut is_behind = |(one, end): &&(TopicPartition, i64)| {
+            !copy
+                .partition(&one.topic, one.partition)
+                .is_ok_and(|found| found.log.end() >= *end)
+        };
+        match ends.iter().find(&mut is_behind) {
+            Some((partition, end)) => Err(format!(
+                "the copy stands still: {partition} does not reach offset {end}"
+            )),
+            None => Ok(()),
+        }
+    }
+
+    /// The copy has the source's records at the source's offsets, and no others.
+    pub(super) fn has_equal_records(&self) -> Result<(), String> {
+        if self.copy.state().has_guest_replica() {
+            return Err("a partition has a replica on truemirror".to_owned());
+        }
+        let (mut source, mut copy) = (self.source.state(), self.copy.state());
+        for partition in self.applications.partitions() {
+            let (topic, index) = (&partition.topic, partition.partition);
+            let (Ok(source), Ok(copy)) =
+                (source.partition(topic, index), copy.partition(topic, index))
+            else {
+                return Err(format!("a partition is missing: {partition}"));
+            };
+            let is_compacted =
+                self.applications.topics()[topic].configs["cleanup.policy"].contains("compact");
+            equal(&source.log, &copy.log, is_compacted)
+                .map_err(|fault| format!("the copy differs: {partition} {fault}"))?;
+        }
+        drop((source, copy));
+        match self.missing() {
+            missing if missing.is_empty() => Ok(()),
+            missing => Err(format!("the copy lacks records: {missing:?}")),
+        }
+    }
+
+    /// Each offset that a group has at the source has arrived.
+    pub(super) fn has_equal_offsets(&self) -> Result<(), String> {
+        let (mut source, mut copy) = (self.source.state(), self.copy.state());
+        for group in GROUPS {
+            for (partition, commit) in &source.group(group).offsets {
+                let found = copy.partition(&partition.topic, partition.partition);
+                let start = found.map_or(0, |found| found.log.start());
+                let arrived = copy
+                    .group(group)
+                    .offsets
+                    .get(partition)
+                    .map(|one| one.offset);
+                if arrived.map(|offset| offset.max(start)) != Some(commit.offset.max(start)) {
+                    return Err(format!(
+                        "an offset does not arrive: {group} has {} in {partition}, and {arrived:?} at the copy",
+                        commit.offset
+                    ));
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Each topic of the copy has the configs of its first owner.
+    pub(super) fn has_first_configs(&self) -> Result<(), String> {
+        let copy = self.copy.state();
+        let topics = self.applications.topics().iter();
+        for (name, topic) in topics.filter(|(name, _)| copy.topics.contains_key(*name)) {
+            // truemirror does not copy the settings of tiered storage.
+            for (key, value) in topic
+                .configs
+                .iter()
+                .filter(|(key, _)| !key.starts_with("remote."))
+            {
+                let found = copy.config(name, key);
+                if found != value {
+                    return Err(format!(
+                        "a stopped topic has other configs: {name} has {key}={found}, not {value}"
+                    ));
+                }
+            }
+        }
+        Ok(())
+    }
+}
+
+fn equal(source: &Log, copy: &Log, is_compacted: bool) -> Result<(), String> {
+    if copy.start() < source.start() {
+        return Err(format!(
+            "starts at {}, and at the source at {}",
+            copy.start(),
+            source.start()
+        ));
+    }
+    let shown = |log: &Log| {
+        let mut records = log.committed();
+        records.retain(|record| record.offset >= copy.start());
+        // Each side cleans at its own times: only the last record of a key must be equal.
+        if is_compacted {
+            let last: BTreeMap<_, _> = records
+                .into_iter()
+                .map(|one| (one.key.clone(), one))
+                .collect();
+            records = last.into_values().collect();
+        }
+        records
+    };
+    let (source, copy) = (shown(source), shown(copy));
+    let brief = |records: &[Record]| {
+        records
+            .iter()
+            .map(|one| (one.offset, number(one)))
+            .collect::<Vec<_>>()
+    };
+    match source == copy {
+        true => Ok(()),
+        false => Err(format!(
+            "has {:?}, and at the source {:?}",
+            brief(&copy),
+            brief(&source)
+        )),
+    }
+}

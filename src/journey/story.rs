@@ -1,0 +1,55 @@
+//! The events of a journey and the logs of its processes, as one text.
+
+use std::fmt;
+use std::io::{self, Write};
+use std::sync::{Arc, Mutex};
+
+use tokio::time::Instant;
+use tracing::subscriber::{DefaultGuard, set_default};
+use tracing_subscriber::EnvFilter;
+use tracing_subscriber::fmt::format::Writer;
+use tracing_subscriber::fmt::time::FormatTime;
+
+#[derive(Clone, Debug, Default)]
+pub(super) struct Story(Arc<Mutex<Vec<u8>>>);
+
+impl Story {
+    /// Records the log of this thread until the guard is dropped. RUST_LOG sets the level.
+    pub(super) fn record(&self) -> DefaultGuard {
+        let story = self.clone();
+        let filter = EnvFilter::try_from_default_env().unwrap_or_else(|_| "info".into());
+        let subscriber = tracing_subscriber::fmt()
+            .with_env_filter(filter)
+            .with_ansi(false)
+            .with_timer(Since(Instant::now()))
+            .with_writer(move || story.clone());
+        set_default(subscriber.finish())
+    }
+
+    pub(super) fn len(&self) -> usize {
+        self.0.lock().unwrap().len()
+    }
+
+    /// The text that was recorded after the story had this length.
+    pub(super) fn since(&self, length: usize) -> String {
+        String::from_utf8_lossy(&self.0.lock().unwrap()[length..]).into_owned()
+    }
+}
+
+impl Write for Story {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.0.lock().unwrap().write(bytes)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+struct Since(Instant);
+
+impl FormatTime for Since {
+    fn format_time(&self, to: &mut Writer<'_>) -> fmt::Result {
+        write!(to, "{:8.3}", self.0.elapsed().as_secs_f64())
+    }
+}

@@ -1,0 +1,314 @@
+//! The clusters of a journey with their mirrors and applications, and the events that happen to them at any moment. Must not know the
+//! runbook.
+
+use std::cell::{Cell, RefCell};
+use std::time::Duration;
+
+use tokio::time::sleep;
+use tracing::info;
+
+use super::applications::{Applications, Numbers, numbers};
+use super::chance::{below, chance, millis_below, offset_between, one_of};
+use super::deployment::{Deployment, STATE_PARTITIONS, Settings};
+use super::kafka::{Configs, Kafka, State};
+use super::story::Story;
+use crate::domain::route::of_mirror;
+use crate::domain::types::{ProducerEpoch, TopicPartition};
+
+/// The events that may happen now, beside the work of the applications.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Events {
+    /// None, and the applications wait too.
+    None,
+    /// Kills of truemirror. The logs change only at their ends.
+    Kills,
+    /// Also retention, compaction, new topics and partitions, and resets of groups.
+    All,
+}
+
+#[derive(Debug)]
+pub(super) struct World {
+    pub(super) clusters: Vec<Kafka>,
+    /// A ring: each mirror copies the cluster with its index to the next cluster.
+    pub(super) mirrors: Vec<RefCell<Deployment>>,
+    /// Another team's mirror into the second cluster, with the same group and state topic.
+    pub(super) neighbour: Option<RefCell<Deployment>>,
+    pub(super) applications: RefCell<Applications>,
+    pub(super) events: Cell<Events>,
+    pub(super) story: Story,
+    /// Of 100 events.
+    kills: usize,
+    removals: usize,
+    /// Records that a source has lost while a copy had them, with their places.
+    dropped: RefCell<Vec<(TopicPartition, i64, u64)>>,
+}
+
+impl World {
+    pub(super) fn new(story: Story) -> Self {
+        let names = &["a", "b", "c"][..if chance(20) { 3 } else { 2 }];
+        let clusters: Vec<Kafka> = (9_092..)
+            .zip(names)
+            .map(|(port, name)| Kafka::new(name, port))
+            .collect();
+        let (clock_behind_ms, failing) = (
+            if chance(5) { 7_200_000 } else { 0 },
+            if chance(20) { 0.01 } else { 0.0 },
+        );
+        for cluster in &clusters {
+            let mut state = cluster.state();
+            (state.clock_behind_ms, state.failing) = (clock_behind_ms, failing);
+            if chance(20) {
+                state
+                    .defaults
+                    .insert("retention.ms".into(), "86400000".into());
+            }
+        }
+        let settings = Settings {
+            include: "t.*",
+            on_divergence: one_of(&[
+                "fail", "recreate", "recreate", "truncate", "truncate", "truncate",
+            ]),
+            rescue: chance(90),
+        };
+        let ring = clusters.iter().zip(clusters.iter().cycle().skip(1));
+        let mirrors = ring
+            .zip((7_000..).step_by(10))
+            .map(|((source, destination), port)| {
+                RefCell::new(Deployment::new(source, destination, settings, port))
+            });
+        let neighbour = chance(5).then(|| {
+            clusters[0].state().create_topic("u0", 2, Configs::new());
+            let settings = Settings {
+                include: "u.*",
+                ..settings
+            };
+            let mut neighbour = Deployment::new(&clusters[0], &clusters[1], settings, 7_100);
+            // Mirrors of two deployments cannot share a state partition.
+            let mut names = (0..).map(|number| format!("team-{number}"));
+            let is_apart = |name: &String| {
+                of_mirror(name, STATE_PARTITIONS) != of_mirror(&neighbour.name, STATE_PARTITIONS)
+            };
+            (neighbour.name, neighbour.is_installed) = (names.find(is_apart).unwrap(), true);
+            RefCell::new(neighbour)
+        });
+        let world = Self {
+            neighbour,
+            mirrors: mirrors.collect(),
+            applications: RefCell::new(Applications::new(clusters[0].clone())),
+            clusters,
+            events: Cell::new(Events::All),
+            story,
+            kills: one_of(&[0, 1, 3]),
+            removals: one_of(&[0, 4, 12]),
+            dropped: RefCell::default(),
+        };
+        info!(
+            clusters = names.len(),
+            ?settings,
+            clock_behind_ms,
+            failing,
+            world.kills,
+            world.removals,
+            "the journey begins"
+        );
+        world
+    }
+
+    pub(super) fn has_retention(&self) -> bool {
+        self.removals > 0
+    }
+
+    /// Lets events happen, without end.
+    pub(super) async fn go_on(&self) {
+        loop {
+            for mirror in self.mirrors.iter().chain(&self.neighbour) {
+                mirror.borrow_mut().supervise();
+            }
+            sleep(millis_below(300)).await;
+            let events = self.events.get();
+            if events >= Events::Kills && chance(self.kills) {
+                self.kill_in_the_middle().await;
+            } else if events == Events::All && chance(self.removals) {
+                self.remove_records();
+            } else if events >= Events::Kills {
+                self.let_applications_work(events);
+            }
+        }
+    }
+
+    pub(super) fn let_applications_work(&self, events: Events) {
+        let mut applications = self.applications.borrow_mut();
+        let may_grow = events == Events::All && applications.partitions().len() < 6;
+        match below(100) {
+            _ if !applications.is_running() => {}
+            0 if may_grow => applications.add_topic(),
+            1 if may_grow => applications.add_partition(),
+            2..6 => applications.reset_group(),
+            6..35 => applications.consume(),
+            _ => applications.write(),
+        }
+    }
+
+    /// Kills a process between the effect of a request and its response, or after a second without such a request.
+    async fn kill_in_the_middle(&self) {
+        let mirror = &self.mirrors[below(self.mirrors.len())];
+        let destination = mirror.borrow().destination.clone();
+        let last = destination.state().changes + one_of(&[1, 2, 4, 8, 16]);
+        let is_reached = |state: &mut State| (state.changes >= last).then_some(());
+        destination
+            .wait_for(Duration::from_secs(1), is_reached)
+            .await;
+        if self.events.get() >= Events::Kills {
+            mirror
+                .borrow_mut()
+                .kill(millis_below(one_of(&[200, 4_000])));
+        }
+    }
+
+    /// Retention or the cleaner works on a partition of any cluster, as far as the configs in force allow it.
+    fn remove_records(&self) {
+        let partition = one_of(&self.applications.borrow().partitions());
+        let removed = one_of(&self.clusters).change(|state| {
+            let (name, topic) = (state.name, &*partition.topic);
+            state.partition(topic, partition.partition).ok()?;
+            let policy = state.config(topic, "cleanup.policy");
+            let deletes = policy.contains("delete") && state.config(topic, "retention.ms") != "-1";
+            let compacts = policy.contains("compact") && (!deletes || chance(70));
+            let log = &mut state.partition(topic, partition.partition).ok()?.log;
+            let before = numbers(log);
+            let stable = log.last_stable();
+            let end = one_of(&[stable, offset_between(log.start(), stable)]);
+            if compacts {
+                info!(cluster = name, %partition, end, "the cleaner works");
+                log.compact(end);
+            } else if deletes {
+                info!(cluster = name, %partition, end, "retention works");
+                log.raise_start(end);
+            }
+            let dropped = self.dropped.borrow();
+            let dropped = dropped
+                .iter()
+                .filter(|(at, offset, _)| *at == partition && *offset < log.start());
+            Some(&(&before - &numbers(log)) | &dropped.map(|(.., number)| *number).collect())
+        });
+        self.applications
+            .borrow_mut()
+            .expire(removed.into_iter().flatten());
+    }
+
+    /// The committed records of all topics of all clusters.
+    pub(super) fn records(&self) -> Numbers {
+        let of_cluster = |cluster: &Kafka| {
+            let state = cluster.state();
+            let topics = state
+                .topics
+                .iter()
+                .filter(|(name, _)| !name.starts_with("__"));
+            let partitions = topics.flat_map(|(_, topic)| &topic.partitions);
+            partitions
+                .flat_map(|partition| numbers(&partition.log))
+                .collect::<Vec<_>>()
+        };
+        self.clusters.iter().flat_map(of_cluster).collect()
+    }
+
+    /// A cluster moves the records of a topic to tiered storage. True if the topic allows it.
+    pub(super) fn upload(&self, cluster: &Kafka) -> bool {
+        let name = one_of(&self.applications.borrow().partitions()).topic;
+        let mut state = cluster.state();
+        if !state.topics.contains_key(&name) || state.config(&name, "cleanup.policy") != "delete" {
+            return false;
+        }
+        info!(cluster = state.name, topic = %name, "a topic is uploaded");
+        let topic = state.topics.get_mut(&name).unwrap();
+        topic
+            .configs
+            .insert("remote.storage.enable".into(), "true".into());
+        for partition in &mut topic.partitions {
+            partition.log.uploaded_end = partition.log.last_stable();
+        }
+        true
+    }
+
+    /// Damages a cluster. Records of which it had the only copy are nobody's fault.
+    fn damage(&self, cluster: &Kafka, damage: impl FnOnce(&mut State)) {
+        let before = self.records();
+        cluster.change(damage);
+        self.applications
+            .borrow_mut()
+            .expire(&before - &self.records());
+    }
+
+    /// A partition loses the end of its log, or all of it. Its groups notice that by the leader epoch, and go back.
+    pub(super) fn lose_tail(&self, cluster: &Kafka) {
+        let partition = one_of(&self.applications.borrow().partitions());
+        self.damage(cluster, |state| {
+            let name = state.name;
+            let Ok(found) = state.partition(&partition.topic, partition.partition) else {
+                return;
+            };
+            found.log.uploaded_end = 0;
+            let before = found.log.committed();
+            let (start, end) = (found.log.start(), found.log.end());
+            found.lose_tail(one_of(&[
+                start,
+                offset_between(start, end),
+                (end - 3).max(start),
+            ]));
+            let end = found.log.end();
+            info!(cluster = name, %partition, end, "a log loses its tail");
+            abort_open_transactions(state);
+            let left = numbers(
+                &state
+                    .partition(&partition.topic, partition.partition)
+                    .unwrap()
+                    .log,
+            );
+            let numbered = before.iter().filter_map(|record| {
+                Some((
+                    partition.clone(),
+                    record.offset,
+                    super::applications::number(record)?,
+                ))
+            });
+            self.dropped
+                .borrow_mut()
+                .extend(numbered.filter(|(.., number)| !left.contains(number)));
+            for group in state.groups.values_mut() {
+                if let Some(commit) = group.offsets.get_mut(&partition) {
+                    commit.offset = commit.offset.min(end);
+                }
+            }
+        });
+    }
+
+    /// A cluster loses all topics and groups, and keeps its id.
+    pub(super) fn wipe(&self, cluster: &Kafka) {
+        self.damage(cluster, |state| {
+            info!(cluster = state.name, "a cluster loses all of its data");
+            state.topics.clear();
+            state.groups.clear();
+        });
+    }
+}
+
+/// The transaction coordinator aborts the transactions of producers that are gone.
+pub(super) fn abort_open_transactions(state: &mut State) {
+    let now = state.now_ms();
+    for partition in state
+        .topics
+        .values_mut()
+        .flat_map(|topic| &mut topic.partitions)
+    {
+        let producers = partition.log.producers().iter();
+        let open: Vec<_> = producers
+            .filter_map(|(id, known)| known.open_from.map(|_| *id))
+            .collect();
+        for producer in open {
+            partition
+                .log
+                .end_transaction((producer, ProducerEpoch(0)), false, now)
+                .unwrap();
+        }
+    }
+}
