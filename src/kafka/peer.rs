@@ -1,10 +1,10 @@
 //! Keeps one connection to the listener of each other sidecar. Connects at the first request, and again after the connection broke.
 //! Must not know what the requests mean.
 
-use std::collections::HashMap;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
+use rustc_hash::FxHashMap;
 use tokio::time::timeout;
 use tokio_util::task::TaskTracker;
 
@@ -60,7 +60,7 @@ type Slot = Arc<tokio::sync::Mutex<Option<Connection>>>;
 #[derive(Debug, Default)]
 pub struct Peers {
     secured: Secured,
-    slots: Mutex<HashMap<Address, Slot>>,
+    slots: Mutex<FxHashMap<Address, Slot>>,
     tasks: TaskTracker,
 }
 

@@ -219,7 +219,7 @@ struct Mirror {
     /// Topics whose first records the destination refuses to delete. The refusal is logged once for each topic.
     trim_denied: HashSet<Arc<str>>,
     /// Partitions whose open transaction has a series in the metrics.
-    shown_held_back: HashSet<TopicPartition>,
+    shown_held_back: BTreeSet<TopicPartition>,
     asking_watermarks: HashSet<BrokerId>,
     verifying: Verifying,
     alarms: BinaryHeap<Reverse<(Instant, Alarm)>>,
@@ -278,7 +278,7 @@ impl Mirror {
             held_bytes: HeldBytes::default(),
             empties: Empties::default(),
             trim_denied: HashSet::new(),
-            shown_held_back: HashSet::new(),
+            shown_held_back: BTreeSet::new(),
             asking_watermarks: HashSet::new(),
             verifying: Verifying::default(),
             alarms: BinaryHeap::from([

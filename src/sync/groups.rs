@@ -49,6 +49,9 @@ const PROBE: Duration = Duration::from_millis(500);
 /// Pause before a last round is repeated, because a coordinator moves or loads.
 const LAST_ROUND_PAUSE: Duration = Duration::from_millis(200);
 
+/// Most tries of a last round in which a broker does not answer.
+const LAST_ROUND_TRIES: u32 = 4;
+
 /// A topic that is being stopped waits this long for its last round at most.
 const LAST_ROUND: Duration = Duration::from_secs(5);
 
@@ -214,20 +217,23 @@ impl Job {
 
     /// No later round repairs the last round of a topic, so it is repeated after an error that passes.
     async fn last_round(&mut self, scope: &Scope) {
-        if self.is_source_silent().await {
-            return;
-        }
-        while let Some(Err(RoundError::Passing(_))) = self.round(scope).await {
+        let mut unreached = 0_u32;
+        while unreached < LAST_ROUND_TRIES && !self.is_source_silent(unreached > 0).await {
+            match self.round(scope).await {
+                Some(Err(RoundError::Passing(_))) => {}
+                Some(Err(RoundError::Unreached(_))) => unreached = unreached.saturating_add(1),
+                Some(Ok(()) | Err(RoundError::Failed(_) | RoundError::Said(_))) | None => return,
+            }
             sleep(LAST_ROUND_PAUSE).await;
         }
     }
 
     /// True if the source has not answered lately, and does not answer now. A failover must not wait for it.
-    async fn is_source_silent(&self) -> bool {
+    async fn is_source_silent(&self, has_failed: bool) -> bool {
         let contact = &self.context.source_contact;
         let seen = contact.view();
         let limit = match seen.since_last_answer {
-            _ if seen.error.is_some() => return true,
+            _ if has_failed || seen.error.is_some() => PROBE,
             Some(since) if since < LAST_ROUND => return false,
             Some(_) => PROBE,
             // A process that has just started has no connection yet.
@@ -235,8 +241,15 @@ impl Job {
                 .saturating_sub(self.started_at.elapsed())
                 .max(PROBE),
         };
-        let asked = self.context.source.refresh(Topics::Named(Vec::new()));
-        let answers = matches!(timeout(limit, asked).await, Ok(Ok(_)));
+        let ask = async || {
+            self.context
+                .source
+                .refresh(Topics::Named(Vec::new()))
+                .await
+                .is_ok()
+        };
+        // A single lost connection proves nothing.
+        let answers = timeout(limit, async { ask().await || ask().await }).await == Ok(true);
         if answers {
             contact.answered();
         }

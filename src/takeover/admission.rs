@@ -54,6 +54,9 @@ impl Admission {
         listener: &BrokerListener,
     ) -> Result<Self, Trouble> {
         const WHAT: &str = "cannot read the files of [destination.takeover]";
+        if !listener.has_tls && listener.mechanism.is_none() {
+            return Ok(Self::default());
+        }
         let (config, listener) = (config.clone(), listener.clone());
         timeout(
             LIMIT,

@@ -107,7 +107,7 @@ async fn ask_leader(
         Ok(connection) => connection,
         Err(error) => return all_failed(asked, chain(&error).to_string()),
     };
-    let mut ends: HashMap<TopicPartition, Result<Ends, Refused>> = HashMap::new();
+    let mut ends: BTreeMap<TopicPartition, Result<Ends, Refused>> = BTreeMap::new();
     for kind in [
         OffsetKind::LogStart,
         OffsetKind::HighWatermark,

@@ -1,7 +1,7 @@
 //! Finds the end of a destination log that the source does not have: everything behind the last offset up to which both logs are equal. A
 //! truncation cuts there, and a rescue begins there. Must not change the log.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use super::cleaned::{Beginning, lower};
@@ -10,7 +10,7 @@ use super::report::LogRange;
 use super::sides::{Sides, ends_of};
 use super::uncompared::Uncompared;
 use super::{Progress, VerifyOptions, add_compacted};
-use crate::domain::align::Shared;
+use crate::domain::align::{COMPARED_OFFSETS, Shared};
 use crate::domain::error_chain::chain;
 use crate::domain::types::{BrokerId, TopicId, TopicPartition};
 use crate::kafka::cluster::{Cluster, Side, Topics};
@@ -161,7 +161,10 @@ async fn search(logs: &Uncompared<'_>) -> Result<Surplus, NoSurplus> {
         from = from.min(offset);
     }
     let whole = range(destination.log_start, destination.high_watermark);
-    let mut surplus = counted(sides, whole, from).await?;
+    let mut surplus = Surplus {
+        own_from: from,
+        ..counted(sides, whole, transactions_start(sides, whole, from).await?).await?
+    };
     if destination.log_start > source.log_start.max(shared.removable_below()) {
         // The source has records that the destination never had, or has lost. Only an empty log can take them.
         return Ok(Surplus {
@@ -215,6 +218,35 @@ async fn replicas(sides: &Sides) -> Result<Vec<BrokerId>, NoSurplus> {
     let found = topic.and_then(|topic| topic.partitions.get(&partition.partition));
     let replicas = found.map(|found| found.replicas.clone());
     replicas.ok_or_else(|| NoSurplus(format!("the destination does not list {partition}")))
+}
+
+/// The highest offset up to `from` at which a cut of the destination's `log` leaves no transaction without its end. Looks back
+/// [`COMPARED_OFFSETS`]; the comparison after the cut finds a longer transaction.
+async fn transactions_start(sides: &Sides, log: LogRange, mut from: i64) -> Result<i64, Unread> {
+    if from >= log.end {
+        return Ok(from);
+    }
+    let start = from.saturating_sub(COMPARED_OFFSETS).max(log.start);
+    let mut reader = sides.reader(Side::Destination, LogRange { start, ..log }, false);
+    let (mut open, mut ended) = (BTreeMap::new(), Vec::new());
+    while let Some(batch) = reader.next().await.map_err(Unread::destination)? {
+        if batch.aborts.is_some() {
+            ended.extend(
+                open.remove(&batch.producer_id)
+                    .map(|first| (first, batch.base_offset)),
+            );
+        } else if batch.base_offset >= from && open.is_empty() {
+            break;
+        } else if batch.base_offset < from && batch.transactional {
+            open.entry(batch.producer_id).or_insert(batch.base_offset);
+        }
+    }
+    for (first, marker) in ended.into_iter().rev() {
+        if marker >= from {
+            from = from.min(first);
+        }
+    }
+    Ok(from)
 }
 
 /// Counts the records of the destination's `log` from the offset `from` on, and extends the range to whole batches.

@@ -90,6 +90,8 @@ impl Keeper {
             self.fail_if_wanted(name, recreated(Side::Source, known, found), true);
             return;
         }
+        let remembered = self.stage.states.model().topic(&self.stage.mirror, name);
+        let recorded_id = remembered.as_ref().map(|topic| topic.destination_topic_id);
         let Some(topic) = self.topics.get_mut(name) else {
             return;
         };
@@ -120,6 +122,15 @@ impl Keeper {
                     self.look_as_if_new(name);
                     return;
                 }
+                // The mirror's coordinator has recreated the topic, and this process has missed the mark.
+                Sight::Recreated { found, .. } if recorded_id == Some(found) => {
+                    let ready = Ready {
+                        destination_topic_id: found,
+                        partitions: topic.entry.partitions,
+                    };
+                    self.renewed(name, ready);
+                    return;
+                }
                 Sight::Deleted => {
                     let reason = "the destination topic was deleted while it was mirrored: truemirror recover mirrors it from \
                                   the beginning, and then it can be stopped, too";
@@ -138,7 +149,6 @@ impl Keeper {
         }
         // A stopped topic only has to be restored. No other mirror can forbid that, and the topic may be mirrored in the other direction
         // already.
-        let remembered = self.stage.states.model().topic(&self.stage.mirror, name);
         if remembered.is_some_and(|topic| topic.is_to_be_given_back())
             && self.topics.get(name).is_some_and(|topic| topic.ready)
         {
