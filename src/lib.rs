@@ -46,6 +46,17 @@
 //! a loop of its own ([`sync::jobs`]). All processes are members of one Kafka group ([`kafka::group`]). [`domain::assign`] gives each partition
 //! to the process beside its leader.
 //!
+//! # The way back
+//!
+//! | question | file |
+//! |---|---|
+//! | Who wrote which offsets, and where did a mirror stop? | `domain/history.rs`; `coordinator/earlier.rs` reads both state topics |
+//! | Does an existing topic continue? | `verify/alignment.rs` |
+//! | Which records would `on_divergence` remove, and is every later step allowed? | `removal` |
+//! | Which commits at the destination are truemirror's own? | `domain/groups/own_commits.rs`; `sync/inherited.rs` moves groups back after a cut |
+//! | Which configs of the source are held by another mirror? | `coordinator/upstream.rs` |
+//! | Which new partitions does a stop copy first? | `domain/additions.rs` |
+//!
 //! # Laws
 //!
 //! 0. **Decide, append, apply, answer.** A pure function makes records of a request. State changes only through records in the log. No answer
@@ -114,8 +125,9 @@
 //!
 //! Facts about Kafka's protocol are in `docs/design.md`. These are about the code:
 //!
-//! - **Two models test the decisions.** `domain/append/model.rs` has one broker partition and finds faults of the append algorithm.
-//!   `mirror/model` has whole clusters in memory and finds partitions that stand still.
+//! - **Simulations test the decisions.** `domain/append/model.rs` has one broker partition and finds faults of the append algorithm.
+//!   `mirror/model` has one mirrored partition with elections and frozen processes. `journey` has whole processes, commands and applications,
+//!   through failovers and ways back. `domain/takeover/model.rs` has the replicas of a truncation.
 //! - **Sequence and log end are read under one leader epoch.** An election can remove the tail of a log, and a late request can grow it again:
 //!   an old sequence then fits by chance.
 //! - **The first batch after a resume goes alone.** A late request can slip in between the two reads, and the broker can take our batch for a

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use thiserror::Error;
 
-use crate::domain::history::Fact;
+use crate::domain::round::Fact;
 use crate::domain::types::ProducerId;
 
 /// Number of offsets to compare at the end of a destination log when a partition resumes.

@@ -10,43 +10,12 @@
 
 use super::align::Shared;
 use super::recreate::OnDivergence;
+pub use super::round::{Author, Fact, History};
 use super::state::PartitionState;
 use super::state_log::{LastMirrorEpochsValue, PartitionValue};
 use super::types::{LeaderEpoch, TopicId};
 
-/// One round of a partition.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct History {
-    /// The topic that was read.
-    pub source_topic_id: TopicId,
-    /// The topic that was written.
-    pub destination_topic_id: TopicId,
-    /// Counts the rounds between these two topics, in both directions. Clocks of two clusters cannot order them.
-    pub round: i32,
-    /// The first offset that the mirror wrote in this round.
-    pub written_from: i64,
-    /// Both logs had the same records below this offset, when the record was written.
-    pub copied_end: i64,
-    /// The source's leader epoch at `copied_end`. The source has lost the copied record at an offset with a later epoch.
-    pub source_epoch: LeaderEpoch,
-    /// The end of the destination's log at the stop, with the control records of the stop. `None` before the stop.
-    pub log_end: Option<i64>,
-}
-
 impl History {
-    /// A stopped round of which only the topics are known.
-    pub fn unknown((source_topic_id, destination_topic_id): (TopicId, TopicId)) -> Self {
-        Self {
-            source_topic_id,
-            destination_topic_id,
-            round: 1,
-            written_from: 0,
-            copied_end: 0,
-            source_epoch: LeaderEpoch::NONE,
-            log_end: Some(0),
-        }
-    }
-
     /// The round of a version that recorded only the log end of its stop. That version ended the log with one control record.
     pub fn of_last_mirror(ids: (TopicId, TopicId), last: LastMirrorEpochsValue) -> Self {
         let log_end = last.last_mirror_offset.max(0);
@@ -56,38 +25,6 @@ impl History {
             log_end: Some(log_end),
             ..Self::unknown(ids)
         }
-    }
-
-    /// The ids of the source topic and of the destination topic.
-    pub fn ids(&self) -> (TopicId, TopicId) {
-        (self.source_topic_id, self.destination_topic_id)
-    }
-}
-
-/// The mirror of a round, as seen by the mirror that is to copy the partition now.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Author {
-    /// This mirror.
-    Itself,
-    /// Another mirror, or a deleted one, in the same direction.
-    Another,
-    /// A mirror in the other direction.
-    Reverse,
-}
-
-/// A round and its mirror.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Fact {
-    /// The round.
-    pub history: History,
-    /// Its mirror.
-    pub author: Author,
-}
-
-impl Fact {
-    /// True for a round of this mirror that was not stopped.
-    pub fn goes_on(&self) -> bool {
-        self.author == Author::Itself && self.history.log_end.is_none()
     }
 }
 

@@ -27,6 +27,7 @@ pub mod read_only;
 pub mod recreate;
 pub mod rescue;
 pub mod retry;
+mod round;
 pub mod route;
 pub mod shard;
 pub mod silence;

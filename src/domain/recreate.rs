@@ -488,7 +488,7 @@ mod tests {
             };
             present_reason(&value, policy, repair, ("m", "t"))
         };
-        let recreate = OnDivergence::Recreate;
+        let recreate = Recreate;
         let plain = format!("differs; {}", recreate.remedy());
         let released = "differs; delete the destination topic, then run truemirror recover --mirror m --topics t";
         assert_eq!(reason(released, 5, recreate, Repair::Unhindered), plain);
@@ -506,7 +506,7 @@ mod tests {
             ),
             format!("{plain}, which cannot be done: run truemirror recover --mirror m --topics t")
         );
-        for policy in [OnDivergence::Fail, recreate, OnDivergence::Truncate] {
+        for policy in [Fail, recreate, Truncate] {
             let other = reason(&waits, 5, policy, Repair::Unhindered);
             assert_eq!(reason(&other, 5, recreate, Repair::Unhindered), plain);
         }

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use super::acls::AclRule;
 pub use super::group_records::{GroupKey, GroupValue, OwnCommits};
-use super::history::History;
+use super::round::History;
 use super::state::{DesiredState, PartitionState};
 use super::types::{LeaderEpoch, TopicId, TopicPartition};
 

@@ -78,6 +78,15 @@ pub(super) struct Partition {
 }
 
 impl Partition {
+    /// Warns if a stop at `end` leaves records at the source.
+    pub(super) fn warn_of_missing(&mut self, mirror: &str, end: i64) {
+        let end = self.differs_from.map_or(end, |offset| offset.min(end));
+        let last_known = self.logs.source_ends.map(|ends| ends.high_watermark);
+        if let Some(left) = &mut self.left_behind {
+            left.warn(mirror, &self.name, end, last_known);
+        }
+    }
+
     pub(super) fn new(
         name: TopicPartition,
         ids: (TopicId, TopicId),

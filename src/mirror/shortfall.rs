@@ -2,7 +2,7 @@
 
 use tracing::warn;
 
-use super::partition::Partition;
+use crate::domain::types::TopicPartition;
 
 /// The value of a count in the log that truemirror does not know.
 pub(super) const UNKNOWN: &str = "unknown";
@@ -36,26 +36,26 @@ impl LeftBehind {
             warned_end: None,
         }
     }
-}
 
-impl Partition {
     /// Warns if the source has or may have records that the copy lacks. The destination's log ends at `end`. Call it before each fence: the
     /// next owner cannot tell a fence from a copied offset. It warns again if an election has shortened the copy since.
-    pub(super) fn warn_of_missing(&mut self, mirror: &str, end: i64) {
-        let end = self.differs_from.map_or(end, |offset| offset.min(end));
-        let Some(left) = &mut self.left_behind else {
-            return;
-        };
-        if left.warned_end.is_some_and(|warned| warned <= end) {
+    pub(super) fn warn(
+        &mut self,
+        mirror: &str,
+        name: &TopicPartition,
+        end: i64,
+        last_known: Option<i64>,
+    ) {
+        if self.warned_end.is_some_and(|warned| warned <= end) {
             return;
         }
-        left.warned_end = Some(end);
-        let missing = match left.source_end {
+        self.warned_end = Some(end);
+        let missing = match self.source_end {
             Some(source_end) if source_end <= end => return,
             Some(source_end) => source_end.saturating_sub(end).to_string(),
             None => UNKNOWN.to_owned(),
         };
-        let (message, reason) = match &left.cause {
+        let (message, reason) = match &self.cause {
             Shortfall::SourceGone => (
                 "stopping while the source does not answer; the copy may lack the last records",
                 None,
@@ -70,10 +70,9 @@ impl Partition {
             ),
             Shortfall::Obstacle(reason) => ("stopping without the last records", Some(reason)),
         };
-        let last_known = self.logs.source_ends.map(|ends| ends.high_watermark);
         warn!(
-            %mirror, topic = %self.name.topic, partition = self.name.partition, mirrored_end_offset = end, missing_offsets = %missing,
-            source_high_watermark = left.source_end.or(last_known), reason, "{message}"
+            %mirror, topic = %name.topic, partition = name.partition, mirrored_end_offset = end, missing_offsets = %missing,
+            source_high_watermark = self.source_end.or(last_known), reason, "{message}"
         );
     }
 }

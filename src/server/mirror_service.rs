@@ -1,16 +1,26 @@
 //! The parts of this process that are needed to answer mirror calls. Must not answer a call.
 
+use std::collections::BTreeSet;
 use std::fmt;
 use std::sync::Arc;
 
 use futures::future::BoxFuture;
 
 use super::forecast::Forecasts;
-use super::stop::Sources;
 use crate::config::NameFilter;
 use crate::coordinator::Handle;
+use crate::domain::additions::Listing;
 use crate::domain::status::Status;
 use crate::wire::mirror_rpc::{MirrorMember, MirrorRemovals, RemovalQuery};
+
+/// The sources of this process's mirrors.
+pub(crate) trait Sources: Send + Sync {
+    /// Lists the source of a mirror, within seconds; `None` if this process does not have the mirror.
+    fn list(&self, mirror: &str) -> Option<BoxFuture<'static, Listing>>;
+
+    /// Copies the configs of these topics a last time, within seconds.
+    fn copy_configs(&self, mirror: &str, topics: BTreeSet<Arc<str>>) -> BoxFuture<'static, ()>;
+}
 
 /// A mirror in the configuration of this process.
 #[derive(Clone, Debug)]

@@ -34,12 +34,12 @@ use self::connection::Connection;
 use self::dispatch::Dispatch;
 pub use self::forecast::Forecasts;
 use self::login::Login;
+pub(crate) use self::mirror_service::Sources;
 pub use self::mirror_service::{
     ConfiguredMirror, MembersSource, MirrorService, MirrorsSource, StatusSource,
 };
 use self::rejection::{Complaints, Rejection};
 pub use self::service::Service;
-pub(crate) use self::stop::Sources;
 use crate::config::Limits;
 use crate::host::{Listener, Stream};
 use crate::metrics::Metrics;

@@ -6,7 +6,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::FutureExt;
-use futures::future::BoxFuture;
 use tokio::time::timeout;
 use tracing::warn;
 
@@ -20,15 +19,6 @@ use crate::wire::mirror_rpc::{MirrorTopicResult, StopMirrorTopicsRequest};
 
 /// The stop of recorded topics waits this long for the listing. After that the stop begins, and the mirror's coordinator goes on listing.
 const PROMPT: Duration = Duration::from_millis(500);
-
-/// The sources of this process's mirrors.
-pub(crate) trait Sources: Send + Sync {
-    /// Lists the source of a mirror, within seconds; `None` if this process does not have the mirror.
-    fn list(&self, mirror: &str) -> Option<BoxFuture<'static, Listing>>;
-
-    /// Copies the configs of these topics a last time, within seconds.
-    fn copy_configs(&self, mirror: &str, topics: BTreeSet<Arc<str>>) -> BoxFuture<'static, ()>;
-}
 
 type Outcomes = BTreeMap<Arc<str>, Result<(), Failure>>;
 

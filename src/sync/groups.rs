@@ -13,9 +13,9 @@ use std::time::Duration;
 use futures::StreamExt;
 use futures::future::join_all;
 use futures::stream;
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
-use tracing::{debug, info, warn};
+use tracing::{debug, info};
 
 use crate::config::NameFilter;
 use crate::coordinator::Unavailable;
@@ -34,6 +34,8 @@ use crate::sync::committed::{COMMITS_AT_ONCE, Copies, Here, Offsets, OurOffsets}
 use crate::sync::context::MirrorContext;
 use crate::sync::inherited;
 use crate::sync::jobs::RoundError;
+pub use crate::sync::last_round::LastRound;
+use crate::sync::last_round::{LAST_ROUND, Wanted, waiting};
 use crate::sync::recorded_groups::Recorded;
 use crate::sync::same_logs::{Doubt, SameLogs};
 use crate::sync::source_topics::unchanged;
@@ -51,41 +53,6 @@ const LAST_ROUND_PAUSE: Duration = Duration::from_millis(200);
 
 /// Most tries of a last round in which a broker does not answer.
 const LAST_ROUND_TRIES: u32 = 4;
-
-/// A topic that is being stopped waits this long for its last round at most.
-const LAST_ROUND: Duration = Duration::from_secs(5);
-
-/// A topic that is being stopped, and the sender that reports the end of its last round.
-type Wanted = (Arc<str>, oneshot::Sender<()>);
-
-/// Asks for a last round of a topic that is being stopped.
-#[derive(Clone, Debug)]
-pub struct LastRound(mpsc::Sender<Wanted>);
-
-impl LastRound {
-    /// Makes the sender of requests, and the receiver for the loop that syncs groups.
-    pub fn channel() -> (Self, mpsc::Receiver<Wanted>) {
-        let (sender, receiver) = mpsc::channel(16);
-        (Self(sender), receiver)
-    }
-
-    /// Asks for a last round of this topic. Returns when the round is over, or after a few seconds.
-    pub async fn of(&self, topic: &Arc<str>) {
-        let (done, wait) = oneshot::channel();
-        let asked = async {
-            if self.0.send((Arc::clone(topic), done)).await.is_ok() {
-                // If the loop has ended, no round will come.
-                wait.await.ok();
-            }
-        };
-        if timeout(LAST_ROUND, asked).await.is_err() {
-            warn!(
-                %topic, limit = ?LAST_ROUND,
-                "the last copy of group offsets has not ended in time: groups can continue at the offsets of an earlier round"
-            );
-        }
-    }
-}
 
 /// Syncs the groups that fit `filter` every `interval` until the mirror stops.
 pub async fn run(
@@ -149,13 +116,6 @@ async fn run_with(
             () = round => next = Instant::now() + interval,
         }
     }
-}
-
-/// All requests for a last round that wait now. One round serves all of them.
-fn waiting(first: Wanted, wanted: &mut mpsc::Receiver<Wanted>) -> Vec<Wanted> {
-    let more = std::iter::from_fn(|| wanted.try_recv().ok());
-    let all = std::iter::once(first).chain(more);
-    all.filter(|(_, done)| !done.is_closed()).collect()
 }
 
 /// The partitions that a round syncs.
@@ -705,27 +665,5 @@ impl Job {
                 .inc_by(count);
         }
         (self.context.jobs).ended(JobName::Groups, begun, tally.outcome());
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn who_waits_for_a_last_round_is_served_together_and_who_gave_up_is_not() {
-        let (sender, mut wanted) = mpsc::channel(16);
-        let mut waits = Vec::new();
-        for topic in ["a", "b", "c", "d"] {
-            let (done, wait) = oneshot::channel();
-            sender.try_send((topic.into(), done)).unwrap();
-            waits.push(wait);
-        }
-        waits.swap_remove(1);
-        let first = wanted.try_recv().unwrap();
-        let served = waiting(first, &mut wanted);
-        let served: Vec<&str> = served.iter().map(|(topic, _)| &**topic).collect();
-        assert_eq!(served, ["a", "c", "d"]);
-        assert!(wanted.try_recv().is_err());
     }
 }

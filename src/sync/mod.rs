@@ -11,6 +11,7 @@ pub(crate) mod group_configs;
 pub mod groups;
 mod inherited;
 pub mod jobs;
+mod last_round;
 pub(crate) mod listing;
 pub mod quotas;
 pub mod read_only;

@@ -28,6 +28,10 @@ use crate::kafka::quotas::describe_quotas;
 use crate::removal;
 use crate::wire::error_code::ErrorCode;
 
+/// The remedy if a policy of the destination refuses to create a topic.
+const POLICY: &str =
+    "change the destination's create.topic.policy.class.name, or create the topic by hand";
+
 /// Why something is unknown or refused.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Obstacle {

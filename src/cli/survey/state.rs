@@ -139,7 +139,7 @@ pub(in crate::cli) async fn creation(
         Some(ErrorCode::TOPIC_AUTHORIZATION_FAILED | ErrorCode::CLUSTER_AUTHORIZATION_FAILED) => {
             (found, grant(&needed))
         }
-        Some(ErrorCode::POLICY_VIOLATION) => (found, super::topics::POLICY.to_owned()),
+        Some(ErrorCode::POLICY_VIOLATION) => (found, super::POLICY.to_owned()),
         _ => (found, "look at the destination broker's log".to_owned()),
     };
     Err(Obstacle::new(found, remedy))

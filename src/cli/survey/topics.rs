@@ -7,7 +7,7 @@ use std::sync::Arc;
 use futures::StreamExt;
 use futures::stream;
 
-use super::{Obstacle, Pair, Reached, state};
+use super::{Obstacle, POLICY, Pair, Reached, state};
 use crate::coordinator::Upstream;
 use crate::domain::desired::{
     Creation, Policy, SourceConfigs, Step, Wanted, belongs_to_its_owner, creation, may_be_mirrored,
@@ -27,10 +27,6 @@ const DESCRIBED_AT_ONCE: usize = 100;
 
 /// Creations that are validated at the same time.
 const ASKED_AT_ONCE: usize = 4;
-
-/// The remedy if a policy of the destination refuses to create a topic.
-pub(super) const POLICY: &str =
-    "change the destination's create.topic.policy.class.name, or create the topic by hand";
 
 /// One topic of the mirror.
 #[derive(Debug)]

@@ -3,8 +3,7 @@
 
 use std::sync::Arc;
 
-use super::stage::Stage;
-use super::step::{describe, remember};
+use super::stage::{Stage, describe, remember};
 use super::step_error::{StepError, describe_refused};
 use crate::domain::desired::{Values, Wanted, held_configs, is_copied};
 use crate::domain::state_log::TopicValue;

@@ -96,6 +96,7 @@ impl Keeper {
             return;
         };
         if topic.ready {
+            let known_partitions = topic.entry.partitions;
             let seen = sight(
                 topic.entry.destination_topic_id,
                 there.map(|there| there.topic_id),
@@ -126,7 +127,7 @@ impl Keeper {
                 Sight::Recreated { found, .. } if recorded_id == Some(found) => {
                     let ready = Ready {
                         destination_topic_id: found,
-                        partitions: topic.entry.partitions,
+                        partitions: known_partitions,
                     };
                     self.renewed(name, ready);
                     return;

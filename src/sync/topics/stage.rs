@@ -5,13 +5,16 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 
-use super::step_error::StepError;
+use super::step_error::{StepError, unavailable};
 use crate::config::NamePatterns;
 use crate::coordinator::{Handle, Upstream};
 use crate::domain::recreate::OnDivergence;
+use crate::domain::state_log::TopicValue;
 use crate::domain::types::TopicId;
+use crate::kafka::admin::{Configs, Refusal, describe_configs};
 use crate::kafka::backoff::Backoff;
 use crate::kafka::cluster::{Cluster, TopicMetadata, Topics};
+use crate::kafka::connection::Connection;
 use crate::kafka::random::random;
 use crate::sync::groups::LastRound;
 use crate::sync::read_only::ReadOnly;
@@ -120,4 +123,30 @@ pub(super) async fn at_source(
     found.cloned().ok_or_else(|| {
         StepError::Waiting("the source does not have the topic that is mirrored".into())
     })
+}
+
+pub(super) async fn describe(
+    connection: &Connection,
+    topic: &Arc<str>,
+    timeout: Duration,
+) -> Result<Result<Configs, Refusal>, StepError> {
+    let answers = describe_configs(connection, std::slice::from_ref(topic), timeout).await?;
+    let mut answers = answers.into_iter();
+    let answer = answers.find(|(name, _)| name == topic);
+    let (_, configs) = answer.ok_or_else(|| {
+        StepError::Waiting("the answer to DescribeConfigs does not contain the topic".into())
+    })?;
+    Ok(configs)
+}
+
+/// Writes down what the state topic must remember of a topic.
+pub(super) async fn remember(
+    stage: &Stage,
+    topic: &Arc<str>,
+    value: TopicValue,
+) -> Result<(), StepError> {
+    let written = stage
+        .states
+        .remember_topic(Arc::clone(&stage.mirror), Arc::clone(topic), value);
+    written.await.map_err(unavailable)
 }

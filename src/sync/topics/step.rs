@@ -9,7 +9,9 @@ use tokio::time::{Instant, sleep};
 use tracing::info;
 
 use super::own_configs;
-use super::stage::{LOOKS, Ready, Stage, at_destination, at_source, count, wait_for_leaders};
+use super::stage::{
+    LOOKS, Ready, Stage, at_destination, at_source, count, describe, remember, wait_for_leaders,
+};
 use super::step_error::{StepError, describe_refused, refused, unavailable};
 use crate::domain::desired::{
     HeldRule, Hold, Policy, Step, Values, Wanted, creation, held_configs, max_message_bytes,
@@ -20,8 +22,8 @@ use crate::domain::state_log::TopicValue;
 use crate::domain::topic_configs::{in_words, still_to_be_restored, to_be_held};
 use crate::domain::types::{TopicId, TopicPartition};
 use crate::kafka::admin::{
-    AdminError, Configs, NewTopic, Refusal, create_partitions, create_topic, describe_configs,
-    effective, incremental_alter_configs, topic_configs,
+    AdminError, Configs, NewTopic, create_partitions, create_topic, effective,
+    incremental_alter_configs, topic_configs,
 };
 use crate::kafka::cluster::{Lane, Side};
 use crate::kafka::connection::Connection;
@@ -244,20 +246,6 @@ async fn source_configs(stage: &Stage, topic: &Arc<str>) -> Result<SourceTopic, 
     })
 }
 
-pub(super) async fn describe(
-    connection: &Connection,
-    topic: &Arc<str>,
-    timeout: Duration,
-) -> Result<Result<Configs, Refusal>, StepError> {
-    let answers = describe_configs(connection, std::slice::from_ref(topic), timeout).await?;
-    let mut answers = answers.into_iter();
-    let answer = answers.find(|(name, _)| name == topic);
-    let (_, configs) = answer.ok_or_else(|| {
-        StepError::Waiting("the answer to DescribeConfigs does not contain the topic".into())
-    })?;
-    Ok(configs)
-}
-
 /// Puts the held configs in force and waits until every leader shows them. The configs to restore are written down first: the source may
 /// be gone when they are needed.
 pub(super) async fn hold(
@@ -398,18 +386,6 @@ async fn wait_until_held(
         looks = looks.saturating_add(1);
         sleep(LOOKS.pause(looks, random())).await;
     }
-}
-
-/// Writes down what the state topic must remember of a topic.
-pub(super) async fn remember(
-    stage: &Stage,
-    topic: &Arc<str>,
-    value: TopicValue,
-) -> Result<(), StepError> {
-    let written = stage
-        .states
-        .remember_topic(Arc::clone(&stage.mirror), Arc::clone(topic), value);
-    written.await.map_err(unavailable)
 }
 
 /// Restores a stopped topic: sets the configs that it must have, lets other clients write to it, and writes down that this is done. This

@@ -1,0 +1,72 @@
+//! Asks the loop that syncs groups for the last round of a stopped topic. Must not ask a cluster.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::sync::{mpsc, oneshot};
+use tokio::time::timeout;
+use tracing::warn;
+
+/// A topic that is being stopped waits this long for its last round at most.
+pub(super) const LAST_ROUND: Duration = Duration::from_secs(5);
+
+/// A topic that is being stopped, and the sender that reports the end of its last round.
+pub(super) type Wanted = (Arc<str>, oneshot::Sender<()>);
+
+/// Asks for a last round of a topic that is being stopped.
+#[derive(Clone, Debug)]
+pub struct LastRound(mpsc::Sender<Wanted>);
+
+impl LastRound {
+    /// Makes the sender of requests, and the receiver for the loop that syncs groups.
+    pub fn channel() -> (Self, mpsc::Receiver<Wanted>) {
+        let (sender, receiver) = mpsc::channel(16);
+        (Self(sender), receiver)
+    }
+
+    /// Asks for a last round of this topic. Returns when the round is over, or after a few seconds.
+    pub async fn of(&self, topic: &Arc<str>) {
+        let (done, wait) = oneshot::channel();
+        let asked = async {
+            if self.0.send((Arc::clone(topic), done)).await.is_ok() {
+                // If the loop has ended, no round will come.
+                wait.await.ok();
+            }
+        };
+        if timeout(LAST_ROUND, asked).await.is_err() {
+            warn!(
+                %topic, limit = ?LAST_ROUND,
+                "the last copy of group offsets has not ended in time: groups can continue at the offsets of an earlier round"
+            );
+        }
+    }
+}
+
+/// All requests for a last round that wait now. One round serves all of them.
+pub(super) fn waiting(first: Wanted, wanted: &mut mpsc::Receiver<Wanted>) -> Vec<Wanted> {
+    let more = std::iter::from_fn(|| wanted.try_recv().ok());
+    let all = std::iter::once(first).chain(more);
+    all.filter(|(_, done)| !done.is_closed()).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn who_waits_for_a_last_round_is_served_together_and_who_gave_up_is_not() {
+        let (sender, mut wanted) = mpsc::channel(16);
+        let mut waits = Vec::new();
+        for topic in ["a", "b", "c", "d"] {
+            let (done, wait) = oneshot::channel();
+            sender.try_send((topic.into(), done)).unwrap();
+            waits.push(wait);
+        }
+        waits.swap_remove(1);
+        let first = wanted.try_recv().unwrap();
+        let served = waiting(first, &mut wanted);
+        let served: Vec<&str> = served.iter().map(|(topic, _)| &**topic).collect();
+        assert_eq!(served, ["a", "c", "d"]);
+        assert!(wanted.try_recv().is_err());
+    }
+}
