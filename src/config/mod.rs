@@ -236,7 +236,7 @@ pub struct Topics {
     pub config_exclude: NamePatterns,
     /// Replication factor of new destination topics; -1: the destination's default.
     pub replication_factor: i16,
-    /// What happens to a mirrored topic that `filter` no longer selects.
+    /// The treatment of a mirrored topic that `filter` no longer selects.
     pub on_unselected: OnUnselected,
 }
 

@@ -24,7 +24,7 @@ pub(crate) enum Listing {
 }
 
 impl Listing {
-    /// What the stop of a recorded topic must copy first. `state` gives the recorded state of a partition.
+    /// The additions that the stop of a recorded topic must copy first. `state` gives the recorded state of a partition.
     pub(crate) fn addition(
         &self,
         topic: &str,

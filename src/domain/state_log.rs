@@ -294,7 +294,7 @@ pub struct TopicValue {
     pub stop_adds: Option<Addition>,
 }
 
-/// What the source added shortly before a stop.
+/// Partitions or a topic that the source added shortly before a stop.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Addition {
     /// Partitions of a recorded topic.

@@ -715,6 +715,8 @@ async fn check_says_what_is_filled_in_front_of_logs_that_begin_above_0() {
     for (topic, count) in [(&copied, 10), (&whole, 60)] {
         destination.create_topic(topic, 1, 1, &[]).await;
         produce(destination, topic, 0, &records(1, count)).await;
+        // Records of another producer could not be compared, and `check` would fail.
+        trim(destination, topic, count.try_into().unwrap()).await;
     }
     for (topic, start) in [(&trimmed, 40), (&copied, 90), (&whole, 60)] {
         trim(source, topic, start).await;

@@ -61,8 +61,8 @@ async fn operators_see_the_group_the_states_and_what_is_wanted() {
         ],
     )
     .await;
-    // Four coordinators, the mirror, its topic, and two partitions.
-    wait_for(&mut one, &[("state_keys", &[], 8.0)]).await;
+    // Four coordinators, the mirror, its topic, and two partitions with their histories.
+    wait_for(&mut one, &[("state_keys", &[], 10.0)]).await;
     assert!(one.metric("truemirror_group_generation", &[]).await >= 1.0);
     assert!(one.metric("truemirror_group_contact_seconds", &[]).await < 10.0);
     let written = [("outcome", "written")];

@@ -242,7 +242,7 @@ mod tests {
         }
     }
 
-    /// What each member gets if member "a" leads.
+    /// The assignment of each member if member "a" leads.
     fn targets(members: &[Member], offers: &[(&str, Offer)]) -> Vec<String> {
         let offers = offers.iter().map(|(id, one)| (Arc::from(*id), one.clone()));
         let offers: Offers = offers.collect();

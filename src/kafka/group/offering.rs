@@ -10,7 +10,7 @@ use crate::domain::assign::offers::{Offer, OfferedTopic, Offers};
 use crate::domain::types::BrokerId;
 use crate::wire::consumer_protocol::{MemberData, MemberMirror, MemberTopic};
 
-/// What this member knows of the offers in the group.
+/// The offers in the group, as far as this member knows them.
 #[derive(Debug, Default)]
 pub(super) struct Offering {
     /// The offers of the last generation, without topics.

@@ -38,7 +38,7 @@ use tracing::{debug, error, info, warn};
 
 use self::additions::Additions;
 use self::recreate::recreate;
-use self::stage::{Ready, Stage};
+use self::stage::{Ready, Stage, all_stopped};
 use self::step::{hold, prepare, restore, wait_for_hold};
 use self::step_error::StepError;
 use self::topic::Topic;
@@ -501,6 +501,10 @@ impl Keeper {
                 Work::Hold(topic) => {
                     let ids = self.claim(&topic);
                     let is_wanted = self.prepared_for(&topic) == DesiredState::Mirroring;
+                    let partitions = self
+                        .topics
+                        .get(&topic)
+                        .map_or(0, |topic| topic.entry.partitions);
                     Box::pin(async move {
                         let elsewhere = wait_for_hold(&stage, &topic);
                         let result = if is_wanted {
@@ -509,8 +513,12 @@ impl Keeper {
                             let result = states.here_or_elsewhere(&stage.mirror, here, elsewhere);
                             result.await
                         } else {
-                            // A topic that is being stopped stays held, but is not held anew.
-                            elsewhere.await
+                            // A topic that is being stopped stays held, but is not held anew. A silent source must not delay its restore.
+                            tokio::select! {
+                                biased;
+                                result = elsewhere => result,
+                                () = all_stopped(&stage, &topic, partitions) => Err(StepError::Unreached("the topic is stopped".into())),
+                            }
                         };
                         Outcome::Held(topic, result)
                     })

@@ -26,7 +26,7 @@ const UNDER_WAY: Duration = Duration::from_secs(3);
 /// The records to save.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Which<'a> {
-    /// Those from these offsets on, and all that are written meanwhile. The whole topic is to be deleted.
+    /// The records from these offsets on, and all records that are written meanwhile. The whole topic is to be deleted.
     Topic(&'a [(i32, i64)]),
     /// Those from these offsets on, by partition.
     From(&'a [(i32, i64)]),

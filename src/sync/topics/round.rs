@@ -306,11 +306,17 @@ impl Keeper {
     fn follow_while_stopped(&mut self, name: &Arc<str>, source_topic_id: TopicId) -> bool {
         let is_untouched = |value: &PartitionValue| match value.state {
             PartitionState::LogTruncation => {
-                is_at_rest(value.previous_state) && value.adopted_below < 0
+                value.previous_state == PartitionState::Stopped && value.adopted_below < 0
             }
-            state => is_at_rest(state),
+            state => state == PartitionState::Stopped,
         };
-        let follows = self.partitions_of(name).iter().all(is_untouched);
+        // The record of a stopped topic changes with the next hold, and nothing is copied before it.
+        let recorded = self.stage.states.model().topic(&self.stage.mirror, name);
+        let is_unheld = recorded.is_some_and(|topic| {
+            topic.restored_configs.is_empty()
+                && (topic.last_round_made || topic.source_topic_id.is_zero())
+        });
+        let follows = is_unheld || self.partitions_of(name).iter().all(is_untouched);
         if let Some(topic) = self.topics.get_mut(name).filter(|_| follows) {
             topic.entry.source_topic_id = source_topic_id;
         }

@@ -9,7 +9,8 @@ use super::step_error::{StepError, unavailable};
 use crate::config::NamePatterns;
 use crate::coordinator::{Handle, Upstream};
 use crate::domain::recreate::OnDivergence;
-use crate::domain::state_log::TopicValue;
+use crate::domain::state::PartitionState;
+use crate::domain::state_log::{MirrorPartition, TopicValue};
 use crate::domain::types::TopicId;
 use crate::kafka::admin::{Configs, Refusal, describe_configs};
 use crate::kafka::backoff::Backoff;
@@ -89,6 +90,18 @@ pub(super) async fn wait_for_leaders(
         }
         looks = looks.saturating_add(1);
         sleep(LOOKS.pause(looks, random())).await;
+    }
+}
+
+/// Ends when the state topic has these partitions of a topic as STOPPED.
+pub(super) async fn all_stopped(stage: &Stage, topic: &Arc<str>, partitions: i32) {
+    let is_stopped = |index| {
+        let key = MirrorPartition::new(&stage.mirror, topic, index);
+        let value = stage.states.model().partition(&key);
+        value.is_some_and(|value| value.state == PartitionState::Stopped)
+    };
+    while !(0..partitions).all(is_stopped) {
+        sleep(LOOKS.first).await;
     }
 }
 

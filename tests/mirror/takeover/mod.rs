@@ -178,8 +178,11 @@ async fn a_transaction_goes_as_a_whole() {
     wait_in(&mut daemon, &topic, 0, "MIRRORING").await;
     arrives(source, brokers, &[&topic]).await;
     let cuts = daemon.log_lines_with(&["WARN", "from_offset"]);
-    assert!(cuts[0].contains("from_offset=15 "), "{cuts:#?}");
-    assert!(cuts[1].contains("from_offset=10 "), "{cuts:#?}");
+    assert_eq!(cuts.len(), 1, "{cuts:#?}");
+    assert!(
+        cuts[0].contains("from_offset=10 end_offset=16 records=5 "),
+        "{cuts:#?}"
+    );
     assert_replicas_end_at(brokers, &topic, 0, 35).await;
 }
 
