@@ -401,51 +401,6 @@ async fn wait_configs(cluster: &KafkaCluster, group: &str, wanted: &[&str]) {
     .await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn configs_of_groups_follow_the_source_and_only_copies_are_removed() {
-    const RESET: &str = "share.auto.offset.reset";
-    const EARLIEST: &str = "share.auto.offset.reset=earliest";
-    const OWN: &str = "share.isolation.level=read_committed";
-    let (source, destination) = shared_pair().await;
-    let (topic, left_out) = (unique("group-configs"), unique("left-out"));
-    // The group has never had a member.
-    let group = format!("{topic}-g");
-    source.create_topic(&topic, 1, 1, &[]).await;
-    for group in [&left_out, &group] {
-        configure(source, group, RESET, Some("earliest")).await;
-    }
-    configure(
-        destination,
-        &group,
-        "share.isolation.level",
-        Some("read_committed"),
-    )
-    .await;
-    wait_configs(source, &group, &[EARLIEST]).await;
-    let mut daemon = start(source, destination, &[&topic], &topic);
-    wait_configs(destination, &group, &[EARLIEST, OWN]).await;
-    wait_configs(destination, &left_out, &[]).await;
-    let (_, printed) = check(&daemon.config_file(), &["--json"]).await;
-    assert!(printed.contains("AlterConfigs for 1 groups"), "{printed}");
-    assert_eq!(daemon.warnings(), Vec::<String>::new());
-
-    daemon.kill();
-    configure(source, &group, RESET, None).await;
-    wait_configs(source, &group, &[]).await;
-    let rows = planned(&std::fs::read_to_string(daemon.config_file()).unwrap()).await;
-    let rows: Vec<_> = (rows.iter().filter(|row| row["what"] == "group config"))
-        .map(|row| {
-            (
-                row["name"].as_str().unwrap(),
-                row["action"].as_str().unwrap(),
-            )
-        })
-        .collect();
-    assert_eq!(rows, [(&*format!("{group} {RESET}"), "remove")]);
-    daemon.start_again();
-    wait_configs(destination, &group, &[OWN]).await;
-}
-
 /// Api key of OffsetFetch.
 const OFFSET_FETCH: i16 = 9;
 
@@ -556,6 +511,56 @@ mod long {
     use crate::support::checker::read_all;
     use crate::support::kafka::ClusterOptions;
     use crate::support::producer::TestRecord;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn configs_of_groups_follow_the_source_and_only_copies_are_removed() {
+        const RESET: &str = "share.auto.offset.reset";
+        const EARLIEST: &str = "share.auto.offset.reset=earliest";
+        const OWN: &str = "share.isolation.level=read_committed";
+        // The mirrors of other tests would copy the configs of these groups between shared clusters.
+        let start_cluster = |name| KafkaCluster::start(ClusterOptions::version(name, "4.4.0"));
+        let (source, destination) = &tokio::join!(
+            start_cluster("group-configs-a"),
+            start_cluster("group-configs-b")
+        );
+        let (topic, left_out) = (unique("group-configs"), unique("left-out"));
+        // The group has never had a member.
+        let group = format!("{topic}-g");
+        source.create_topic(&topic, 1, 1, &[]).await;
+        for group in [&left_out, &group] {
+            configure(source, group, RESET, Some("earliest")).await;
+        }
+        configure(
+            destination,
+            &group,
+            "share.isolation.level",
+            Some("read_committed"),
+        )
+        .await;
+        wait_configs(source, &group, &[EARLIEST]).await;
+        let mut daemon = start(source, destination, &[&topic], &topic);
+        wait_configs(destination, &group, &[EARLIEST, OWN]).await;
+        wait_configs(destination, &left_out, &[]).await;
+        let (_, printed) = check(&daemon.config_file(), &["--json"]).await;
+        assert!(printed.contains("AlterConfigs for 1 groups"), "{printed}");
+        assert_eq!(daemon.warnings(), Vec::<String>::new());
+
+        daemon.kill();
+        configure(source, &group, RESET, None).await;
+        wait_configs(source, &group, &[]).await;
+        let rows = planned(&std::fs::read_to_string(daemon.config_file()).unwrap()).await;
+        let rows: Vec<_> = (rows.iter().filter(|row| row["what"] == "group config"))
+            .map(|row| {
+                (
+                    row["name"].as_str().unwrap(),
+                    row["action"].as_str().unwrap(),
+                )
+            })
+            .collect();
+        assert_eq!(rows, [(&*format!("{group} {RESET}"), "remove")]);
+        daemon.start_again();
+        wait_configs(destination, &group, &[OWN]).await;
+    }
 
     /// Runs `tests/kafka/streams/Count.java` until its group has committed the end of `in`.
     async fn count(cluster: &KafkaCluster) {
