@@ -520,7 +520,7 @@ async fn an_added_partition_that_lost_records_before_its_first_copy_has_a_gap() 
         let found = ends(&destination.direct_bootstrap(), &topic, "read_uncommitted").await[&1];
         (found == (20, 60))
             .then_some(())
-            .ok_or(format!("{found:?}"))
+            .ok_or_else(|| format!("{found:?}"))
     };
     poll_until("the copy starts where the source starts", starts_at_20).await;
     arrives(source, destination, &[&topic]).await;

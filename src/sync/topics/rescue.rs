@@ -80,7 +80,7 @@ pub(super) async fn save_records(
     };
     let saved = tokio::select! {
         biased;
-        saved = save(&rescue, which) => saved,
+        saved = Box::pin(save(&rescue, which)) => saved,
         never = goes_on => never,
     };
     rescue.close().await;

@@ -73,7 +73,7 @@ impl Commits {
         let ends = [
             own.and_then(|own| own.limits.get(&name.partition)),
             cuts.and_then(|cuts| cuts.get(&name.partition)),
-            cuts.and(self.logs.get(name)).map(|log| log.end()),
+            cuts.and_then(|_| self.logs.get(name)).map(|log| log.end()),
         ];
         ends.into_iter().flatten().any(|end| offset > *end)
     }
