@@ -4,7 +4,7 @@
 //! One loop for each mirror runs on the mirror's coordinator. A round asks both clusters for the committed offsets of the source's
 //! groups, fifty groups in a request. If they differ, the source's offset is cut to the range of the destination's log and committed from
 //! outside the group. A group with members refuses such a commit. Every round asks the destination again: brokers forget offsets, and
-//! people delete groups. The state topic says which commits there are truemirror's ([`crate::domain::groups::own_commits`]).
+//! people delete groups. The state topic says which commits there are truemirror's (`domain/groups/own_commits.rs`).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
