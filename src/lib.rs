@@ -9,14 +9,14 @@
 //! ```
 //!
 //! 1. A fetcher (`mirror/fetching.rs`) asks a source broker for all partitions that one destination broker leads. Answers are raw batches up
-//!    to the last stable offset. Partitions that are behind have requests of their own (`mirror/backlog.rs`, [`domain::distance`]).
-//! 2. [`domain::plan`] compares the batches of a partition with the next offset to fetch: append the batch, encode it again, or fill a hole.
+//!    to the last stable offset. Partitions that are behind have requests of their own (`mirror/backlog.rs`, [`domain::throughput::fetch_sizes`]).
+//! 2. [`domain::records::plan`] compares the batches of a partition with the next offset to fetch: append the batch, encode it again, or fill a hole.
 //! 3. The queue of the partition (`mirror/queue.rs`) holds batches and holes. `limits.memory` bounds it.
 //! 4. [`domain::append`] decides what may be sent: a batch with the next sequence, control records for a hole, or a question to the
 //!    destination's leader first.
 //! 5. Small batches of a partition that wait together become a single batch (`mirror/joining.rs`).
 //! 6. A lane (`mirror/appending.rs`) sends one Produce request for many partitions. The answers go back to the append machines.
-//!    A backlog waits while the broker answers late ([`domain::back_off`]).
+//!    A backlog waits while the broker answers late ([`domain::throughput::back_off`]).
 //!
 //! One task for each mirror owns all of its partitions ([`mirror`]). Each question to a broker is a future of this task, and its answer is an
 //! event. A slow broker delays only its own partitions, and no partition needs a lock.
@@ -33,7 +33,7 @@
 //! 2. The coordinator makes records of the request ([`domain::shard`]), appends them to the state topic, applies them and answers
 //!    ([`coordinator`]).
 //! 3. Every process reads the whole state topic. The owner of a partition sees the new wish.
-//! 4. The owner has the life of the partition as one value ([`domain::partition::Life`]): aligning, copying, draining, stopping or failed. Each
+//! 4. The owner has the life of the partition as one value ([`domain::partition::State`]): aligning, copying, draining, stopping or failed. Each
 //!    of these states has the data that only this state needs.
 //! 5. [`domain::partition`] decides the next step from this life, the wish and the state topic: write PAUSING first, await the last answers,
 //!    write PAUSED. [`mirror`] takes the step and reports the answers.
@@ -50,12 +50,12 @@
 //!
 //! | question | file |
 //! |---|---|
-//! | Who wrote which offsets, and where did a mirror stop? | `domain/history.rs`; `coordinator/earlier.rs` reads both state topics |
+//! | Who wrote which offsets, and where did a mirror stop? | `domain/failback/history.rs`; `coordinator/earlier.rs` reads both state topics |
 //! | Does an existing topic continue? | `verify/alignment.rs` |
 //! | Which records would `on_divergence` remove, and is every later step allowed? | `removal` |
 //! | Which commits at the destination are truemirror's own? | `domain/groups/own_commits.rs`; `sync/inherited.rs` moves groups back after a cut |
 //! | Which configs of the source are held by another mirror? | `coordinator/upstream.rs` |
-//! | Which new partitions does a stop copy first? | `domain/additions.rs` |
+//! | Which new partitions does a stop copy first? | `domain/failover/additions.rs` |
 //!
 //! # Laws
 //!
@@ -126,7 +126,7 @@
 //! Facts about Kafka's protocol are in `docs/design.md`. These are about the code:
 //!
 //! - **Simulations test the decisions.** `domain/append/model.rs` has one broker partition and finds faults of the append algorithm.
-//!   `mirror/model` has one mirrored partition with elections and frozen processes. `journey` has whole processes, commands and applications,
+//!   `mirror/simulation` has one mirrored partition with elections and frozen processes. `journey` has whole processes, commands and applications,
 //!   through failovers and ways back. `domain/takeover/model.rs` has the replicas of a truncation.
 //! - **Sequence and log end are read under one leader epoch.** An election can remove the tail of a log, and a late request can grow it again:
 //!   an old sequence then fits by chance.
@@ -194,6 +194,15 @@
 //! | dev: rdkafka | independent client of the checker | rskafka: no zstd, no null headers |
 //! | dev: serde-saphyr | the alert rules are YAML | serde_yaml_ng: C translated to unsafe Rust, no release since 2024 |
 //! | dev: socket2, tempfile | listeners that do not answer; directories | – |
+
+/// Keeps the released name of a renamed type.
+macro_rules! renamed {
+    ($old:ident $(<$parameter:ident>)? = $new:ty) => {
+        #[doc = concat!("The former name of `", stringify!($new), "`.")]
+        #[deprecated(since = "0.2.0", note = "renamed")]
+        pub type $old $(<$parameter>)? = $new;
+    };
+}
 
 pub mod app;
 pub mod cli;

@@ -22,7 +22,7 @@ use truemirror::cli::verify::{self as comparing, VerifyArgs};
 use truemirror::cli::{CheckArgs, Cli, Command, ConfigArgs, check as checking, exit};
 use truemirror::config::{Config, Log, LogFormat};
 use truemirror::domain::error_chain::chain;
-use truemirror::kafka::words::hide_records;
+use truemirror::kafka::record_format::hide_records;
 
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;

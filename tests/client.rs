@@ -31,7 +31,7 @@ use truemirror::kafka::cluster::{Cluster, ClusterError, ClusterOptions, Lane, Si
 use truemirror::kafka::connect::{Address, BoxStream, Connect, ConnectError, TcpConnector};
 use truemirror::kafka::connection::{Connection, ConnectionOptions, LostReason, RequestError};
 use truemirror::kafka::fetch_session::{FetchLimits, Wanted};
-use truemirror::kafka::fetcher::{FetchFault, Fetcher};
+use truemirror::kafka::fetcher::{FetchError, Fetcher};
 use truemirror::wire::api::api_versions::{ApiVersion, ApiVersionsRequest, ApiVersionsResponse};
 use truemirror::wire::api::fetch::{
     FetchRequest, FetchResponse, FetchableTopicResponse, PartitionData,
@@ -597,7 +597,7 @@ async fn a_lost_fetch_session_is_no_answer_and_a_new_one_is_begun() {
     }
     // The second is refused as well where a full request is.
     assert!(
-        matches!(&*answers, [Ok(1), Ok(1), Err(FetchFault::Refused { .. })]),
+        matches!(&*answers, [Ok(1), Ok(1), Err(FetchError::Refused { .. })]),
         "{answers:?}"
     );
 }

@@ -15,7 +15,7 @@ use truemirror::config::{Acks, Config, LogFormat};
 use truemirror::domain::align::OnGap;
 use truemirror::domain::read_only::ReadOnlyPolicy;
 use truemirror::domain::recreate::OnDivergence;
-use truemirror::kafka::words::{describe, hide_records};
+use truemirror::kafka::record_format::{describe, hide_records};
 use truemirror::wire::records::Record;
 
 const GOOD: &str = r#"

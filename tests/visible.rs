@@ -16,7 +16,7 @@ use bytes::{Bytes, BytesMut};
 use support::fake_broker::{Asked, FakeBroker, Reply, answer_metadata, metadata};
 use truemirror::domain::types::{Codec, TopicId, TopicPartition};
 use truemirror::kafka::cluster::{Cluster, ClusterOptions, Lane, Side};
-use truemirror::kafka::visible::{ReadError, ReadOptions, VisibleReader};
+use truemirror::kafka::reader::{ReadError, ReadOptions, VisibleReader};
 use truemirror::wire::api::fetch::{
     FetchRequest, FetchResponse, FetchableTopicResponse, PartitionData,
 };

@@ -27,6 +27,7 @@ use crate::coordinator::{CoordinatorParts, Coordinators, Handle, Sharing, StateT
 use crate::domain::assign::offers::Offer;
 use crate::domain::types::BrokerId;
 use crate::host;
+use crate::host::random::random;
 use crate::http;
 use crate::kafka::cluster::{Cluster, ClusterOptions, Side};
 use crate::kafka::connect::{Address, BadAddress};
@@ -34,7 +35,6 @@ use crate::kafka::dial::Secured;
 use crate::kafka::group::{
     GroupError, GroupHandle, GroupMember, GroupOptions, Identity, StateTopicName, Wanted,
 };
-use crate::kafka::random::random;
 use crate::metrics::Metrics;
 use crate::security::{FileFault, TlsServer, Told, Users};
 use crate::server::{self, Forecasts, ListenerOptions, ListenerSecurity, MirrorService};

@@ -11,15 +11,15 @@ use tokio::time::Instant;
 
 use crate::config::Config;
 use crate::coordinator::{Handle, LastRounds, MirrorWork, ReadModel};
-use crate::domain::additions::Listing;
 use crate::domain::address::Address;
-use crate::domain::desired::TopicSet;
 use crate::domain::error_chain::chain;
-use crate::domain::state::PartitionState;
+use crate::domain::failover::additions::Listing;
+use crate::domain::state_topic::state::PartitionState;
 use crate::domain::status::{
     GroupStatus, HeldTopic, MemberStatus, MirrorStatus, PartitionStatus, RecordedMirror,
     RecordedPartition, Status,
 };
+use crate::domain::topics::desired::TopicSet;
 use crate::domain::types::BrokerId;
 use crate::http;
 use crate::kafka::cluster::Cluster;

@@ -10,8 +10,8 @@ use super::ConfigArgs;
 use super::mirrors::{UnknownMirror, selected};
 use super::survey::{self, Reached, reach};
 use crate::config::{Config, Mirror};
-use crate::domain::desired::{Values, Wanted};
 use crate::domain::error_chain::chain;
+use crate::domain::topics::desired::{Values, Wanted};
 use crate::kafka::admin::{describe_configs, topic_configs};
 use crate::kafka::cluster::Side;
 
@@ -149,7 +149,7 @@ fn resource_name(topic: &str) -> String {
     }
     let similar = topic.to_ascii_lowercase().replace(|c| !is_plain(c), "-");
     let similar: String = similar.chars().take(200).collect();
-    let checksum = crate::domain::route::of_mirror(topic, i32::MAX);
+    let checksum = crate::domain::state_topic::route::of_mirror(topic, i32::MAX);
     let name = format!("{similar}-{checksum:x}");
     name.trim_start_matches('-').to_owned()
 }

@@ -4,8 +4,8 @@ use std::fmt;
 use std::str::FromStr;
 
 use super::{NameFilter, NamePatterns};
-use crate::domain::acls::{AclRule, Operation, Permission, ResourceType};
-use crate::domain::read_only;
+use crate::domain::access::acls::{AclRule, Operation, Permission, ResourceType};
+use crate::domain::topics::read_only;
 
 /// Selects ACLs that match one of its patterns (KIP-1279's `mirror.acls.include`).
 #[derive(Clone, Default, PartialEq, Eq)]
@@ -138,7 +138,7 @@ fn pattern(field: Option<&str>) -> Result<Option<NamePatterns>, String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::domain::acls::PatternType;
+    use crate::domain::access::acls::PatternType;
 
     fn filter(texts: &[&str]) -> AclFilter {
         let mut filter = AclFilter::default();

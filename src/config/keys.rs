@@ -14,10 +14,10 @@ use super::{
     Quotas, Source, State, Topics, Verify, read_address,
 };
 use crate::domain::address::Address;
-use crate::domain::align::OnGap;
-use crate::domain::read_only::ReadOnlyPolicy;
-use crate::domain::recreate::OnDivergence;
-use crate::domain::retry::RetryPolicy;
+use crate::domain::failback::recreate::OnDivergence;
+use crate::domain::partition::retry::RetryPolicy;
+use crate::domain::records::align::OnGap;
+use crate::domain::topics::read_only::ReadOnlyPolicy;
 
 const SERVERS_EXAMPLE: &str = "[\"kafka-1.example.org:9092\"]";
 

@@ -31,10 +31,10 @@ pub use self::security::{
 pub use self::takeover::Takeover;
 pub(crate) use self::text::decode;
 use crate::domain::address::Address;
-use crate::domain::align::OnGap;
-use crate::domain::read_only::ReadOnlyPolicy;
-use crate::domain::recreate::OnDivergence;
-use crate::domain::retry::RetryPolicy;
+use crate::domain::failback::recreate::OnDivergence;
+use crate::domain::partition::retry::RetryPolicy;
+use crate::domain::records::align::OnGap;
+use crate::domain::topics::read_only::ReadOnlyPolicy;
 
 /// The environment variable with the id of the broker beside this process. Processes beside several brokers can share one file.
 const BROKER_ID: &str = "TRUEMIRROR_BROKER_ID";

@@ -12,9 +12,9 @@ use super::log::{LogError, StateLog};
 use super::model::ReadModel;
 use crate::domain::error_chain::chain;
 use crate::domain::shard::{Draft, Shard};
-use crate::domain::state_log::{CoordinatorValue, StateKey, StateRecord, StateValue};
+use crate::domain::state_topic::values::{CoordinatorValue, StateKey, StateRecord, StateValue};
+use crate::host::random::random;
 use crate::kafka::backoff::Backoff;
-use crate::kafka::random::random;
 
 /// Interval of the coordinator record. It keeps the producer known to the broker, which forgets a producer one day after its last
 /// record by default.

@@ -1,14 +1,14 @@
-//! Reads the [history](crate::domain::history) of a topic from the state topics of both clusters. Must not compare logs.
+//! Reads the [history](crate::domain::failback::history) of a topic from the state topics of both clusters. Must not compare logs.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 
 use super::ReadModel;
-use crate::domain::align::Shared;
-use crate::domain::history::{Author, Fact, History};
-use crate::domain::state::DesiredState;
-use crate::domain::state_log::MirrorPartition;
+use crate::domain::failback::history::{Author, Fact, History};
+use crate::domain::records::align::Shared;
+use crate::domain::state_topic::state::DesiredState;
+use crate::domain::state_topic::values::MirrorPartition;
 use crate::domain::types::{TopicId, TopicPartition};
 
 /// The state topics of both clusters.
@@ -151,7 +151,7 @@ impl Found {
 mod tests {
     use super::*;
     use crate::domain::shard::{Draft, PartitionWrite, Shard, TopicChange};
-    use crate::domain::state_log::TopicValue;
+    use crate::domain::state_topic::values::TopicValue;
     use crate::domain::types::LeaderEpoch;
 
     const A: TopicId = TopicId([1; 16]);

@@ -5,10 +5,10 @@ use std::sync::Arc;
 
 use super::handle::{Handle, Unavailable};
 use super::model::ReadModel;
-use crate::domain::group_records::{Ends, GroupKey, GroupRecords, GroupValue};
-use crate::domain::route;
 use crate::domain::shard::Draft;
-use crate::domain::state::PartitionState;
+use crate::domain::state_topic::group_records::{Ends, GroupKey, GroupRecords, GroupValue};
+use crate::domain::state_topic::route;
+use crate::domain::state_topic::state::PartitionState;
 use crate::domain::types::TopicId;
 
 /// The stopped topics of a mirror whose groups wait for their last offsets, each with the partitions that are not recorded as STOPPED.

@@ -11,14 +11,14 @@ use tracing::{debug, info};
 
 use super::actor::Job;
 use super::model::ReadModel;
-use crate::domain::acls::AclRule;
-use crate::domain::desired::Wanted;
+use crate::domain::access::acls::AclRule;
 use crate::domain::error_chain::chain;
-use crate::domain::route;
 use crate::domain::shard::{Draft, Refusal, TopicChange};
+use crate::domain::state_topic::route;
 #[cfg(test)]
-use crate::domain::state_log::StateRecord;
-use crate::domain::state_log::{LastMirrorEpochsValue, PartitionValue, TopicValue};
+use crate::domain::state_topic::values::StateRecord;
+use crate::domain::state_topic::values::{LastMirrorEpochsValue, PartitionValue, TopicValue};
+use crate::domain::topics::desired::Wanted;
 use crate::domain::types::TopicId;
 use crate::kafka::connect::Address;
 use crate::kafka::group::Membership;
@@ -47,10 +47,11 @@ pub enum Unavailable {
 }
 
 /// The answer to a write: the new state epoch, or an error.
-pub type WriteAnswer = Result<Result<i32, Refusal>, Unavailable>;
+pub type WriteResponse = Result<Result<i32, Refusal>, Unavailable>;
 
 /// The answer to a read: the state, and the offset of the last stop, if they exist.
-pub type ReadAnswer = Result<(Option<PartitionValue>, Option<LastMirrorEpochsValue>), Unavailable>;
+pub type ReadResponse =
+    Result<(Option<PartitionValue>, Option<LastMirrorEpochsValue>), Unavailable>;
 
 /// One state partition of ours.
 #[derive(Clone, Debug)]

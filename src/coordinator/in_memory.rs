@@ -12,7 +12,7 @@ use super::actor::Job;
 use super::handle::{Handle, Seat};
 use super::model::ReadModel;
 use crate::domain::shard::{Draft, Shard};
-use crate::domain::state_log::StateRecord;
+use crate::domain::state_topic::values::StateRecord;
 use crate::kafka::group::Membership;
 use crate::metrics::Metrics;
 

@@ -8,12 +8,12 @@ use tracing::warn;
 
 use crate::domain::append::{AppendConfig, AppendFailure, Comparison, producer_id};
 use crate::domain::shard::Shard;
-use crate::domain::state_log::StateRecord;
+use crate::domain::state_topic::values::StateRecord;
 use crate::domain::types::{TopicId, TopicPartition};
 use crate::kafka::append::{Appended, LogAppender, Standing};
 use crate::kafka::cluster::{Cluster, ClusterError, Lane, Topics};
 use crate::kafka::offsets::{OffsetKind, list_offsets};
-use crate::kafka::visible::{ReadError, ReadOptions, VisibleReader};
+use crate::kafka::reader::{ReadError, ReadOptions, VisibleReader};
 use crate::metrics::Metrics;
 use crate::wire::error_code::ErrorCode;
 use crate::wire::records::Record;

@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use super::{ReadAnswer, Unavailable, WriteAnswer};
+use super::{ReadResponse, Unavailable, WriteResponse};
 use crate::domain::shard::{PartitionWrite, Refusal, last_mirror};
-use crate::domain::state::PartitionState;
-use crate::domain::state_log::{Divergence, MirrorPartition, PartitionValue};
+use crate::domain::state_topic::state::PartitionState;
+use crate::domain::state_topic::values::{Divergence, MirrorPartition, PartitionValue};
 use crate::domain::types::{LeaderEpoch, TopicId, TopicPartition};
 use crate::wire::error_code::ErrorCode;
 use crate::wire::mirror_rpc::{
@@ -132,7 +132,7 @@ pub(super) fn write_request(
 /// The answer to each write, by partition.
 pub(super) fn write_answers(
     response: WriteMirrorStatesResponse,
-) -> BTreeMap<TopicPartition, WriteAnswer> {
+) -> BTreeMap<TopicPartition, WriteResponse> {
     let mut answers = BTreeMap::new();
     for topic in response.topics {
         for one in topic.partitions {
@@ -174,7 +174,7 @@ pub(super) fn read_request(mirror: &Arc<str>, keys: &[MirrorPartition]) -> ReadM
 /// The answer to each read, by partition.
 pub(super) fn read_answers(
     response: ReadMirrorStatesResponse,
-) -> BTreeMap<TopicPartition, ReadAnswer> {
+) -> BTreeMap<TopicPartition, ReadResponse> {
     let mut answers = BTreeMap::new();
     for topic in response.topics {
         for one in topic.partitions {
@@ -188,7 +188,7 @@ pub(super) fn read_answers(
     answers
 }
 
-fn read_answer(one: ReadMirrorStatesPartitionResult) -> ReadAnswer {
+fn read_answer(one: ReadMirrorStatesPartitionResult) -> ReadResponse {
     if !one.error_code.is_none() {
         return Err(meaning(one.error_code, None)
             .err()
@@ -212,7 +212,7 @@ fn read_answer(one: ReadMirrorStatesPartitionResult) -> ReadAnswer {
 }
 
 /// The answer to one read.
-pub fn read_result(index: i32, answer: ReadAnswer) -> ReadMirrorStatesPartitionResult {
+pub fn read_result(index: i32, answer: ReadResponse) -> ReadMirrorStatesPartitionResult {
     match answer {
         Ok((state, last)) => {
             let state_epoch = state.as_ref().map_or(-1, |value| value.state_epoch);
@@ -250,7 +250,7 @@ pub fn read_result(index: i32, answer: ReadAnswer) -> ReadMirrorStatesPartitionR
 }
 
 /// The answer to one write.
-pub fn write_result(index: i32, answer: WriteAnswer) -> WriteMirrorStatesPartitionResult {
+pub fn write_result(index: i32, answer: WriteResponse) -> WriteMirrorStatesPartitionResult {
     let (state_epoch, (error_code, error_message)) = match answer {
         Ok(Ok(state_epoch)) => (state_epoch, (ErrorCode::NONE, None)),
         Ok(Err(refusal)) => (-1, refused(&refusal)),
@@ -295,7 +295,7 @@ pub fn write_of(partition: &WriteMirrorStatesPartition) -> Option<PartitionWrite
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::domain::history::History;
+    use crate::domain::failback::history::History;
 
     fn key(index: i32) -> MirrorPartition {
         MirrorPartition {

@@ -57,7 +57,7 @@ use self::actor::{Actor, Identity, Job};
 pub use self::earlier::Earlier;
 pub(crate) use self::groups::LastRounds;
 use self::handle::Seat;
-pub use self::handle::{Handle, ReadAnswer, Unavailable, WriteAnswer};
+pub use self::handle::{Handle, ReadResponse, Unavailable, WriteResponse};
 #[cfg(test)]
 pub(crate) use self::in_memory::InMemory;
 use self::log::StateLog;
@@ -69,14 +69,14 @@ pub use self::topic::{StateTopic, StateTopicError};
 pub(crate) use self::upstream::Upstream;
 use crate::domain::assign::STATE_TOPIC;
 use crate::domain::error_chain::chain;
-use crate::domain::route;
+use crate::domain::state_topic::route;
 use crate::domain::types::{TopicId, TopicPartition};
+use crate::host::random::random;
 use crate::kafka::backoff::Backoff;
 use crate::kafka::cluster::Cluster;
 use crate::kafka::dial::Secured;
 use crate::kafka::group::{GroupHandle, Membership};
 use crate::kafka::peer::Peers;
-use crate::kafka::random::random;
 use crate::metrics::Metrics;
 
 /// Maximum number of requests that wait for one state partition.
@@ -513,6 +513,10 @@ async fn until_ended(
         () = sleep(PANIC_PAUSE) => {}
     }
 }
+
+renamed!(WriteAnswer = WriteResponse);
+
+renamed!(ReadAnswer = ReadResponse);
 
 #[cfg(test)]
 mod tests {

@@ -6,14 +6,14 @@ use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
 use tokio::sync::watch;
 
-use crate::domain::acls::AclRule;
-use crate::domain::group_records::{GroupKey, GroupRecords};
-use crate::domain::history::History;
-use crate::domain::recreate::OnDivergence;
-use crate::domain::route;
+use crate::domain::access::acls::AclRule;
+use crate::domain::failback::history::History;
+use crate::domain::failback::recreate::OnDivergence;
 use crate::domain::shard::Shard;
-use crate::domain::state::DesiredState;
-use crate::domain::state_log::{
+use crate::domain::state_topic::group_records::{GroupKey, GroupRecords};
+use crate::domain::state_topic::route;
+use crate::domain::state_topic::state::DesiredState;
+use crate::domain::state_topic::values::{
     CoordinatorValue, LastMirrorEpochsValue, MirrorPartition, MirrorValue, PartitionValue,
     StateKey, StateRecord, StateValue, StoppedTopicValue, TopicValue,
 };
@@ -598,7 +598,7 @@ mod tests {
 
     #[test]
     fn a_topic_is_the_mirrors_that_was_first_or_whose_name_is() {
-        use crate::domain::state::DesiredState::{Mirroring, Stopped};
+        use crate::domain::state_topic::state::DesiredState::{Mirroring, Stopped};
         let record = |key, value| StateRecord {
             key,
             value: Some(value),

@@ -7,12 +7,12 @@ use std::sync::Arc;
 use futures::future::join_all;
 use tracing::debug;
 
-use super::handle::{Handle, PEER_TIMEOUT, ReadAnswer, Unavailable, WriteAnswer};
+use super::handle::{Handle, PEER_TIMEOUT, ReadResponse, Unavailable, WriteResponse};
 use super::messages::{read_answers, read_request, write_answers, write_request, writer};
 use crate::domain::error_chain::chain;
-use crate::domain::route;
 use crate::domain::shard::{Draft, PartitionWrite};
-use crate::domain::state_log::MirrorPartition;
+use crate::domain::state_topic::route;
+use crate::domain::state_topic::values::MirrorPartition;
 use crate::domain::types::TopicPartition;
 use crate::kafka::connect::Address;
 use crate::kafka::peer::PeerError;
@@ -61,7 +61,7 @@ impl Handle {
     pub async fn write_here(
         &self,
         writes: Vec<(MirrorPartition, PartitionWrite)>,
-    ) -> Vec<WriteAnswer> {
+    ) -> Vec<WriteResponse> {
         self.write_here_as(None, writes).await
     }
 
@@ -71,7 +71,7 @@ impl Handle {
         &self,
         generation: Option<i32>,
         writes: Vec<(MirrorPartition, PartitionWrite)>,
-    ) -> Vec<WriteAnswer> {
+    ) -> Vec<WriteResponse> {
         let membership = self.membership.clone();
         let answers = self.each(writes, move |draft, key, write| {
             if generation.is_some_and(|theirs| theirs != membership.borrow().generation) {
@@ -83,7 +83,7 @@ impl Handle {
     }
 
     /// Reads states, and offsets of the last stop, of partitions that this process coordinates.
-    pub async fn read_here(&self, keys: Vec<MirrorPartition>) -> Vec<ReadAnswer> {
+    pub async fn read_here(&self, keys: Vec<MirrorPartition>) -> Vec<ReadResponse> {
         let asked = keys.into_iter().map(|key| (key, ())).collect();
         self.each(asked, |draft, key, ()| {
             (draft.partition(key).cloned(), draft.last_mirror(key))
@@ -96,7 +96,7 @@ impl Handle {
         &self,
         mirror: &Arc<str>,
         writes: Vec<(MirrorPartition, PartitionWrite)>,
-    ) -> Vec<WriteAnswer> {
+    ) -> Vec<WriteResponse> {
         self.write_as(None, mirror, writes).await
     }
 
@@ -106,7 +106,7 @@ impl Handle {
         generation: Option<i32>,
         mirror: &Arc<str>,
         writes: Vec<(MirrorPartition, PartitionWrite)>,
-    ) -> Vec<WriteAnswer> {
+    ) -> Vec<WriteResponse> {
         let writer = writer(&self.incarnation, generation);
         let split = self.split(writes, |(key, _)| key);
         let from_peers = split.there.into_iter().map(|(address, wanted, writes)| {
@@ -131,7 +131,7 @@ impl Handle {
     }
 
     /// Reads states of a mirror's partitions from their coordinators.
-    pub async fn read(&self, mirror: &Arc<str>, keys: Vec<MirrorPartition>) -> Vec<ReadAnswer> {
+    pub async fn read(&self, mirror: &Arc<str>, keys: Vec<MirrorPartition>) -> Vec<ReadResponse> {
         let split = self.split(keys, |key| key);
         let from_peers = split.there.into_iter().map(|(address, wanted, keys)| {
             let request = read_request(mirror, &keys);
@@ -239,7 +239,7 @@ mod tests {
     use super::*;
     use crate::coordinator::InMemory;
     use crate::coordinator::messages::{generation_of, write_result};
-    use crate::domain::state::PartitionState;
+    use crate::domain::state_topic::state::PartitionState;
     use crate::metrics::Metrics;
     use crate::wire::error_code::ErrorCode;
 

@@ -15,7 +15,7 @@ use tokio_util::sync::CancellationToken;
 use super::{ReadModel, StateTopic};
 use crate::domain::assign::offers::{Offer, OfferedTopic};
 use crate::domain::assign::{STATE_TOPIC, Work};
-use crate::domain::desired::{TopicGate, TopicSet};
+use crate::domain::topics::desired::{TopicGate, TopicSet};
 use crate::domain::types::{BrokerId, TopicPartition};
 use crate::kafka::cluster::Cluster;
 use crate::kafka::group::{GroupHandle, Wanted};

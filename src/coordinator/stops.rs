@@ -3,9 +3,9 @@
 use std::sync::Arc;
 
 use super::{Handle, Unavailable};
-use crate::domain::route;
 use crate::domain::shard::Refusal;
-use crate::domain::state_log::Addition;
+use crate::domain::state_topic::route;
+use crate::domain::state_topic::values::Addition;
 
 impl Handle {
     /// Stops topics, each independently. See `Draft::stop_topic`.

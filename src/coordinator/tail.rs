@@ -14,12 +14,12 @@ use tracing::{debug, error, warn};
 
 use super::log::{decoded, log_start};
 use super::model::ReadModel;
-use crate::domain::aborted::Aborted;
 use crate::domain::error_chain::chain;
+use crate::domain::records::aborted::Aborted;
 use crate::domain::types::{BatchHeader, BrokerId, LeaderEpoch, TopicId, TopicPartition};
 use crate::kafka::cluster::{Cluster, Lane};
 use crate::kafka::fetch_session::{FetchLimits, Wanted};
-use crate::kafka::fetcher::{FetchFault, FetchOutcome, Fetched, Fetcher};
+use crate::kafka::fetcher::{FetchError, FetchOutcome, Fetched, Fetcher};
 use crate::wire::error_code::ErrorCode;
 use crate::wire::records::{Records, is_abort_marker};
 
@@ -36,7 +36,7 @@ const PAUSE: Duration = Duration::from_millis(200);
 /// The pause after a panic, since its cause is probably still there.
 pub(super) const PANIC_PAUSE: Duration = Duration::from_secs(5);
 
-type Answered = (BrokerId, Fetcher, Result<FetchOutcome, FetchFault>);
+type Answered = (BrokerId, Fetcher, Result<FetchOutcome, FetchError>);
 
 pub(super) struct Tail {
     pub(super) cluster: Cluster,

@@ -7,7 +7,7 @@ use std::time::Duration;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
-use crate::domain::state_log::{new_configs, new_replicas, unfit_configs};
+use crate::domain::state_topic::values::{new_configs, new_replicas, unfit_configs};
 use crate::domain::types::TopicId;
 use crate::kafka::admin::{AdminError, NewTopic, create_topic, describe_configs};
 use crate::kafka::cluster::{Cluster, ClusterError, TopicMetadata, Topics};

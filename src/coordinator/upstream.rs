@@ -3,7 +3,7 @@
 use std::sync::{Arc, OnceLock};
 
 use super::ReadModel;
-use crate::domain::desired::{Sight, Wanted, sight};
+use crate::domain::topics::desired::{TopicIdentity, Wanted, sight};
 use crate::domain::types::TopicId;
 
 /// The state topic of a mirror's source, once the source is known to have one. Clones share it.
@@ -37,7 +37,7 @@ impl Upstream {
         let records = mirrors.filter_map(|mirror| model.topic(&mirror, topic));
         let of_topic = records.filter(|record| {
             record.recreating.is_some()
-                || sight(record.destination_topic_id, Some(topic_id), 0) == Sight::Same
+                || sight(record.destination_topic_id, Some(topic_id), 0) == TopicIdentity::Same
         });
         of_topic
             .flat_map(|record| record.restored_configs)

@@ -1,40 +1,31 @@
 //! Decisions as functions of values. Must not know sockets, tasks, clocks, randomness or globals.
 
-pub mod aborted;
-pub mod acls;
-pub(crate) mod additions;
+pub(crate) mod access;
 pub mod address;
-pub mod align;
 pub mod append;
 pub mod assign;
-pub mod back_off;
-pub mod desired;
-#[cfg(test)]
-mod dice;
-pub mod distance;
-pub mod drill;
 pub mod error_chain;
-pub mod forecast;
-pub(crate) mod group_records;
+pub(crate) mod failback;
+pub(crate) mod failover;
 pub mod groups;
-pub mod history;
-pub mod lag;
-pub mod pace;
 pub mod partition;
-pub mod plan;
-pub mod quotas;
-pub mod read_only;
-pub mod recreate;
-pub mod rescue;
-pub mod retry;
-mod round;
-pub mod route;
+pub(crate) mod records;
+#[cfg(test)]
+mod rng;
 pub mod shard;
-pub mod silence;
-pub mod state;
-pub mod state_log;
+pub(crate) mod state_topic;
 pub mod status;
 pub mod takeover;
-pub mod topic_configs;
+pub(crate) mod throughput;
+pub(crate) mod topics;
 pub mod types;
-pub mod verification;
+
+// The paths of these modules for other crates.
+pub use self::access::{acls, quotas};
+pub use self::failback::{history, recreate};
+pub use self::failover::{forecast, source_liveness as silence};
+pub use self::partition::retry;
+pub use self::records::{aborted, align, plan, verification};
+pub use self::state_topic::{route, state, values as state_log};
+pub use self::throughput::{back_off, fetch_sizes as distance, lag, rate_limit as pace};
+pub use self::topics::{configs as topic_configs, desired, drill, read_only, rescue};

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use super::state::{DesiredState, PartitionState};
-use super::types::{BrokerId, ProducerId};
+use crate::domain::state_topic::state::{DesiredState, PartitionState};
+use crate::domain::types::{BrokerId, ProducerId};
 
 /// A snapshot of the whole process.
 #[derive(Clone, Debug, Default, PartialEq)]

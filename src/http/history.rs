@@ -10,7 +10,7 @@ use tracing::warn;
 
 use super::StatusSource;
 use super::roll::{MissingJson, Roll};
-use crate::domain::state::PartitionState;
+use crate::domain::state_topic::state::PartitionState;
 use crate::domain::status::{MirrorStatus, Status};
 
 const EVERY: Duration = Duration::from_secs(15);

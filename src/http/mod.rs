@@ -443,7 +443,7 @@ mod tests {
     use std::path::Path;
 
     use crate::config::{ClientTls, Identity, SecretSource, ServerTls};
-    use crate::domain::state::{DesiredState, PartitionState};
+    use crate::domain::state_topic::state::{DesiredState, PartitionState};
     use crate::domain::status::{
         ClusterStatus, GroupStatus, MemberStatus, MirrorStatus, PartitionStatus, RecordedMirror,
     };

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use serde::Serialize;
 
-use crate::domain::verification::fraction;
+use crate::domain::records::verification::fraction;
 use crate::wire::mirror_rpc::{DescribedMirror, DescribedMirrorPartition};
 
 /// The answer of another process to DescribeClusterMirrors.

@@ -2,12 +2,12 @@
 
 use serde::Serialize;
 
-use crate::domain::state::DesiredState;
+use crate::domain::records::verification::fraction;
+use crate::domain::state_topic::state::DesiredState;
 use crate::domain::status::{
     ClusterStatus, GroupStatus, HeldTopic, JobStatus, MemberStatus, MirrorStatus, OpenTransaction,
     PartitionStatus, RecordedMirror, RecordedPartition, Status, TopicError,
 };
-use crate::domain::verification::fraction;
 
 /// The snapshot as indented JSON: people read it with curl.
 pub(super) fn encode(status: &Status) -> Result<Vec<u8>, serde_json::Error> {

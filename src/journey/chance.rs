@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::kafka::random::random;
+use crate::host::random::random;
 
 pub(super) fn chance(percent: usize) -> bool {
     below(100) < percent

@@ -26,22 +26,17 @@ mod runbook;
 mod story;
 mod world;
 
-use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::sync::atomic::{AtomicU64, Ordering};
-
 use self::runbook::Operator;
 use self::story::Story;
 use self::world::World;
-use crate::host::simulated;
-use crate::kafka::random::seeded_runtime;
+use crate::host::{seeds, simulated};
 
 /// Journeys of an ordinary run; `TRUEMIRROR_JOURNEYS` says another number.
-const JOURNEYS: u64 = 60;
+const JOURNEYS: u64 = 200;
 
 /// Runs a journey. Returns its story, and the broken promise.
-fn journey(seed: u64) -> (String, Option<String>) {
+fn journey(seed: u64) -> (String, Result<(), String>) {
     let story = Story::default();
-    let runtime = seeded_runtime(seed);
     let travelling = Box::pin(async {
         let _recording = story.record();
         simulated::start();
@@ -51,49 +46,20 @@ fn journey(seed: u64) -> (String, Option<String>) {
             () = Box::pin(Operator::travel(&world)) => {}
         }
     });
-    let fault = catch_unwind(AssertUnwindSafe(|| runtime.block_on(travelling))).err();
-    let fault = fault.map(|panic| match panic.downcast::<String>() {
-        Ok(message) => *message,
-        Err(panic) => panic
-            .downcast_ref::<&str>()
-            .copied()
-            .unwrap_or_default()
-            .to_owned(),
-    });
-    (story.since(0), fault)
+    let result = seeds::run(seed, travelling);
+    (story.since(0), result)
 }
 
 #[test]
 fn failovers_and_ways_back_lose_nothing() {
-    let number = |name| Some(std::env::var(name).ok()?.parse::<u64>().unwrap());
-    let first = number("TRUEMIRROR_SEED").unwrap_or(0);
-    let count = number("TRUEMIRROR_JOURNEYS").unwrap_or(JOURNEYS);
-    let next = AtomicU64::new(first);
-    let travel = || {
-        let seeds = std::iter::repeat_with(|| next.fetch_add(1, Ordering::Relaxed));
-        let failed = seeds
-            .take_while(|seed| *seed < first + count)
-            .filter_map(|seed| {
-                let (story, fault) = journey(seed);
-                if count == 1 {
-                    println!("{story}");
-                }
-                Some(format!("seed {seed}: {}\n", fault?))
-            });
-        failed.collect::<String>()
-    };
-    let cores = std::thread::available_parallelism().unwrap().get();
-    let failed: String = std::thread::scope(|scope| {
-        let threads: Vec<_> = (0..cores).map(|_| scope.spawn(travel)).collect();
-        threads
-            .into_iter()
-            .map(|thread| thread.join().unwrap())
-            .collect()
+    let seeds = seeds::from_env("TRUEMIRROR_JOURNEYS", JOURNEYS);
+    seeds::assert_all_pass(seeds.clone(), |seed| {
+        let (story, result) = journey(seed);
+        if seeds.end == seeds.start + 1 {
+            println!("{story}");
+        }
+        result
     });
-    assert!(
-        failed.is_empty(),
-        "TRUEMIRROR_JOURNEYS=1 and TRUEMIRROR_SEED print the story of a journey:\n{failed}"
-    );
 }
 
 #[test]

@@ -12,7 +12,7 @@ use super::chance::{below, chance, millis_below, offset_between, one_of};
 use super::deployment::{Deployment, STATE_PARTITIONS, Settings};
 use super::kafka::{Configs, Kafka, State};
 use super::story::Story;
-use crate::domain::route::of_mirror;
+use crate::domain::state_topic::route::of_mirror;
 use crate::domain::types::{ProducerEpoch, TopicPartition};
 
 /// The events that may happen now, beside the work of the applications.

@@ -14,8 +14,8 @@ use super::admin::{
     AdminError, Refusal, describe_cluster, describe_group, granted, left_out, outcome,
 };
 use super::connection::Connection;
-use crate::domain::acls::{AclRule, Operation, PatternType, Permission, ResourceType};
-use crate::domain::read_only::denied_of_cluster;
+use crate::domain::access::acls::{AclRule, Operation, PatternType, Permission, ResourceType};
+use crate::domain::topics::read_only::denied_of_cluster;
 use crate::wire::api::admin::text;
 use crate::wire::error_code::ErrorCode;
 
@@ -222,7 +222,7 @@ pub async fn no_super_user(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::domain::acls::tests::rule;
+    use crate::domain::access::acls::tests::rule;
     use kafka_protocol::messages::describe_acls_response::AclDescription;
 
     #[test]

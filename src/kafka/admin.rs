@@ -25,8 +25,8 @@ use uuid::Uuid;
 
 use super::connection::{Connection, RequestError};
 use super::offsets::{broker_timeout_ms, broker_words};
-use crate::domain::desired::{SourceConfigs, Values, Wanted};
-use crate::domain::topic_configs::acts_otherwise;
+use crate::domain::topics::configs::acts_otherwise;
+use crate::domain::topics::desired::{SourceConfigs, Values, Wanted};
 use crate::domain::types::TopicId;
 use crate::wire::api::admin::text;
 use crate::wire::error_code::ErrorCode;

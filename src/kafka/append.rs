@@ -12,8 +12,8 @@ use super::cluster::{Cluster, Lane};
 use super::connection::Connection;
 use super::offsets::{OffsetKind, describe_producers, list_offsets};
 use crate::domain::append::{
-    Answer, AppendConfig, AppendFailure, AppendMachine, Comparison, Effect, EndRead, FillAnswer,
-    ProducerEntry, Span,
+    AppendConfig, AppendFailure, AppendMachine, Comparison, Effect, EndRead, FillResponse,
+    ProducerEntry, Response, Span,
 };
 use crate::domain::error_chain::chain;
 use crate::domain::types::{
@@ -37,9 +37,9 @@ const HOURS_BACK: [i64; 6] = [0, 1, 2, 4, 8, 16];
 
 /// Says what an answer to Produce means for the batch. A few codes refuse the batch. All other codes are transient, unknown ones
 /// too, because to append again is safe and to skip a batch is not.
-pub fn classify(response: &PartitionProduceResponse) -> Answer {
+pub fn classify(response: &PartitionProduceResponse) -> Response {
     match response.error_code {
-        ErrorCode::NONE => Answer::Appended {
+        ErrorCode::NONE => Response::Appended {
             base_offset: response.base_offset,
             repeated: response.log_append_time_ms >= 0,
         },
@@ -54,8 +54,8 @@ pub fn classify(response: &PartitionProduceResponse) -> Answer {
         | ErrorCode::INVALID_REQUEST
         | ErrorCode::INVALID_REQUIRED_ACKS
         | ErrorCode::TOPIC_AUTHORIZATION_FAILED
-        | ErrorCode::CLUSTER_AUTHORIZATION_FAILED) => Answer::Refused(code.0),
-        code => Answer::Transient(code.0),
+        | ErrorCode::CLUSTER_AUTHORIZATION_FAILED) => Response::Refused(code.0),
+        code => Response::Transient(code.0),
     }
 }
 
@@ -192,7 +192,7 @@ impl LogAppender {
                     None => self.machine.read_failed(),
                 },
                 // The state log has no holes, so the machine never wants fillers here.
-                Effect::SendFillers { .. } => self.machine.filled(FillAnswer::Lost),
+                Effect::SendFillers { .. } => self.machine.filled(FillResponse::Lost),
             };
             self.next = next;
         }
@@ -257,7 +257,7 @@ impl LogAppender {
                 Err(error) => return Appended::Impossible(error),
             };
             let may_step_back = is_stamped && self.refused_times < HOURS_BACK.len();
-            if !may_step_back || answer != Answer::Refused(ErrorCode::INVALID_TIMESTAMP.0) {
+            if !may_step_back || answer != Response::Refused(ErrorCode::INVALID_TIMESTAMP.0) {
                 break answer;
             }
             // The broker has not appended the batch, so its sequence is still the next one.
@@ -278,13 +278,13 @@ impl LogAppender {
         }
     }
 
-    async fn produce(&self, batch: Bytes) -> Answer {
+    async fn produce(&self, batch: Bytes) -> Response {
         let Some((broker, _)) = self.known_leader() else {
-            return Answer::Lost;
+            return Response::Lost;
         };
         let Ok(connection) = self.cluster.broker(broker, Lane::State).await else {
             self.cluster.request_refresh();
-            return Answer::Lost;
+            return Response::Lost;
         };
         let request = ProduceRequest {
             transactional_id: None,
@@ -309,8 +309,8 @@ impl LogAppender {
                     .into_iter()
                     .flat_map(|topic| topic.partition_responses);
                 let answer = partitions.next();
-                let answer = answer.map_or(Answer::Lost, |response| classify(&response));
-                if !matches!(answer, Answer::Appended { .. }) {
+                let answer = answer.map_or(Response::Lost, |response| classify(&response));
+                if !matches!(answer, Response::Appended { .. }) {
                     self.cluster.request_refresh();
                 }
                 answer
@@ -318,7 +318,7 @@ impl LogAppender {
             Err(error) => {
                 debug!(partition = %self.partition, error = %chain(&error), "append was not answered");
                 self.cluster.request_refresh();
-                Answer::Lost
+                Response::Lost
             }
         }
     }

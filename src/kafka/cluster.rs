@@ -22,9 +22,9 @@ use super::dial::Secured;
 pub use super::leaders::{Leaders, Metadata, Node, PartitionMetadata, TopicMetadata};
 use super::pool::{Key, Pool, PoolOptions};
 pub use super::pool::{Lane, cluster_id_of};
-use super::random::{random, shuffle};
 use crate::config;
 use crate::domain::types::{BrokerId, LeaderEpoch, TopicPartition};
+use crate::host::random::{random, shuffle};
 use crate::wire::api::admin::text;
 
 /// The shortest time between two refreshes that callers asked for.

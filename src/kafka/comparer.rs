@@ -2,8 +2,8 @@
 
 use super::cluster::Side;
 use super::compacted::Missing;
-use super::visible::{ReadError, VisibleReader};
-use super::words::differing_parts;
+use super::reader::{ReadError, VisibleReader};
+use super::record_format::differing_parts;
 use crate::wire::records::Record;
 
 /// How two logs differ at one offset.

@@ -1,6 +1,6 @@
 //! Goes through a log record by record. Must not hold more than one batch.
 
-use super::visible::{ReadError, VisibleReader};
+use super::reader::{ReadError, VisibleReader};
 use crate::wire::records::Record;
 
 /// A place in a log.

@@ -62,7 +62,7 @@ pub struct FetchOutcome {
 
 /// Why there is no answer.
 #[derive(Debug, thiserror::Error)]
-pub enum FetchFault {
+pub enum FetchError {
     /// The broker cannot be reached.
     #[error("cannot reach broker {broker}")]
     Connect {
@@ -91,7 +91,7 @@ pub enum FetchFault {
     },
 }
 
-impl FetchFault {
+impl FetchError {
     /// The label in the metrics.
     pub fn label(&self) -> &'static str {
         match self {
@@ -136,7 +136,7 @@ impl Fetcher {
         wanted: Vec<Wanted>,
         limits: FetchLimits,
         timeout: Duration,
-    ) -> (Self, Result<FetchOutcome, FetchFault>) {
+    ) -> (Self, Result<FetchOutcome, FetchError>) {
         let outcome = self
             .ask(&cluster, broker, lane, &wanted, limits, timeout)
             .await;
@@ -155,11 +155,11 @@ impl Fetcher {
         wanted: &[Wanted],
         limits: FetchLimits,
         timeout: Duration,
-    ) -> Result<FetchOutcome, FetchFault> {
+    ) -> Result<FetchOutcome, FetchError> {
         let connection = cluster
             .broker(broker, lane)
             .await
-            .map_err(|source| FetchFault::Connect { broker, source })?;
+            .map_err(|source| FetchError::Connect { broker, source })?;
         if self
             .connection
             .as_ref()
@@ -178,13 +178,13 @@ impl Fetcher {
             let response = connection
                 .enqueue_fetch(&request, self.session.is_by_name(), timeout)
                 .await
-                .map_err(|source| FetchFault::Request { broker, source })?;
+                .map_err(|source| FetchError::Request { broker, source })?;
             let code = response.error_code;
             if self.session.answered(code, response.session_id) {
                 break response;
             }
             if request.session_id == 0 {
-                return Err(FetchFault::Refused { broker, code });
+                return Err(FetchError::Refused { broker, code });
             }
             // Do not return this as an answer: the caller would conclude that there is no new data.
             tracing::debug!(%broker, %code, "fetch session is gone, beginning a new one");
@@ -240,3 +240,5 @@ fn read(partition: TopicPartition, data: PartitionData) -> Fetched {
         fault,
     }
 }
+
+renamed!(FetchFault = FetchError);

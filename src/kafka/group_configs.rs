@@ -11,7 +11,7 @@ use super::admin::{AdminError, ConfigSource, Refusal, alter_configs, describe, l
 use super::cluster::{Cluster, Lane};
 use super::connection::{Connection, RequestError};
 use super::group_offsets::{GroupCallError, list_groups};
-use crate::domain::desired::{Values, Wanted};
+use crate::domain::topics::desired::{Values, Wanted};
 use crate::wire::error_code::ErrorCode;
 
 /// `ConfigResource.Type.GROUP`.

@@ -4,8 +4,8 @@ use std::ops::Range;
 use std::time::Duration;
 
 use super::cluster::{Cluster, Lane};
-use super::visible::{ReadError, ReadOptions, VisibleReader};
-use super::words::same;
+use super::reader::{ReadError, ReadOptions, VisibleReader};
+use super::record_format::same;
 use crate::domain::types::TopicPartition;
 use crate::wire::records::Record;
 

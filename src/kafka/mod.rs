@@ -29,12 +29,14 @@ pub mod peer;
 pub(crate) mod permissions;
 mod pool;
 pub mod quotas;
-pub(crate) mod random;
 pub mod read_error;
+pub mod reader;
+pub mod record_format;
 mod refusals;
 pub mod share_offsets;
 pub(crate) mod source_topic;
 pub mod tail;
 mod token_command;
-pub mod visible;
-pub mod words;
+
+// Released paths.
+pub use self::{reader as visible, record_format as words};

@@ -18,12 +18,12 @@ use zeroize::Zeroizing;
 
 use super::connect::{Address, BoxStream, Connect as _, TcpConnector};
 use super::errors::TokenError;
-use super::random::random;
+use super::record_format::printable;
 use super::refusals::PAUSES;
 use super::token_command;
-use super::words::printable;
 use crate::config::{ClientTls, OauthClient};
 use crate::domain::error_chain::chain;
+use crate::host::random::random;
 use crate::security::{Secret, TlsClient, read_secret};
 
 /// The largest answer that is accepted.

@@ -56,7 +56,7 @@ impl OffsetKind {
 
 /// Why one partition of an answered request has no result.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum PartitionFault {
+pub enum PartitionError {
     /// The broker refuses the partition.
     #[error("{code}{}", broker_words(message.as_deref()))]
     Refused {
@@ -71,7 +71,7 @@ pub enum PartitionFault {
 }
 
 /// A result for each partition, in the order of the request.
-pub type PerPartition<T> = Vec<(TopicPartition, Result<T, PartitionFault>)>;
+pub type PerPartition<T> = Vec<(TopicPartition, Result<T, PartitionError>)>;
 
 /// One offset, with its leader epoch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -97,18 +97,18 @@ fn by_topic<'a, T: 'a, P>(
 
 fn in_order_asked<T>(
     asked: impl IntoIterator<Item = TopicPartition>,
-    mut answered: HashMap<TopicPartition, Result<T, PartitionFault>>,
+    mut answered: HashMap<TopicPartition, Result<T, PartitionError>>,
 ) -> PerPartition<T> {
     let answer = |tp: TopicPartition| {
-        let found = answered.remove(&tp).unwrap_or(Err(PartitionFault::LeftOut));
+        let found = answered.remove(&tp).unwrap_or(Err(PartitionError::LeftOut));
         (tp, found)
     };
     asked.into_iter().map(answer).collect()
 }
 
-fn refused(code: ErrorCode, message: Option<Arc<str>>) -> Result<(), PartitionFault> {
+fn refused(code: ErrorCode, message: Option<Arc<str>>) -> Result<(), PartitionError> {
     code.ok()
-        .map_err(|code| PartitionFault::Refused { code, message })
+        .map_err(|code| PartitionError::Refused { code, message })
 }
 
 /// Asks for one offset of each log. Each partition has the leader epoch that the caller knows, so that a former leader refuses.
@@ -249,3 +249,5 @@ pub(super) fn broker_words(message: Option<&str>) -> String {
         Some(text) => format!(": {text}"),
     }
 }
+
+renamed!(PartitionFault = PartitionError);

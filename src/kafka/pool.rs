@@ -15,8 +15,8 @@ use super::backoff::Backoff;
 use super::connect::{Address, Connect, ConnectError};
 use super::connection::{Connection, ConnectionOptions, RequestError};
 use super::dial::Secured;
-use super::random::random;
 use crate::domain::types::BrokerId;
+use crate::host::random::random;
 
 /// The purpose of a connection. A broker handles the requests of one connection in order. A long poll, or a Produce that waits for
 /// replicas, delays all requests behind it. So different work has different connections.

@@ -13,7 +13,7 @@ use kafka_protocol::protocol::StrBytes;
 
 use super::admin::{AdminError, Refusal, granted, outcome};
 use super::connection::{Connection, RequestError};
-use crate::domain::quotas::{QuotaChange, QuotaEntity, QuotaValue, Quotas};
+use crate::domain::access::quotas::{QuotaChange, QuotaEntity, QuotaValue, Quotas};
 use crate::wire::api::admin::text;
 
 /// Reads all client quotas of a cluster.

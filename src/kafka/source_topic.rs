@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use super::admin::{ConfigSource, Configs, effective, to_be_copied, topic_configs};
-use crate::domain::desired::{SourceConfigs, Values, Wanted, held_configs};
+use crate::domain::topics::desired::{SourceConfigs, Values, Wanted, held_configs};
 
 /// The configs of a source topic.
 #[derive(Clone, Debug)]

@@ -3,7 +3,7 @@
 use std::ops::Range;
 
 use super::cluster::Cluster;
-use super::visible::{ReadError, ReadOptions, VisibleBatch, VisibleReader};
+use super::reader::{ReadError, ReadOptions, VisibleBatch, VisibleReader};
 use crate::domain::types::{TopicId, TopicPartition};
 use crate::wire::records::Record;
 

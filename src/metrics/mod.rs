@@ -11,7 +11,7 @@ use prometheus::{
 };
 
 pub use self::partition::{PartitionMetrics, PartitionNumbers, Value};
-use crate::domain::state::PartitionState;
+use crate::domain::state_topic::state::PartitionState;
 
 const PARTITION: [&str; 3] = ["mirror", "topic", "partition"];
 

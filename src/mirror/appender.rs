@@ -9,8 +9,8 @@ use rustc_hash::FxHashMap;
 
 use super::partition::{Partition, PartitionKey};
 use super::queue::Next;
-use crate::domain::append::{Answer, Send};
-use crate::domain::back_off::BackOff;
+use crate::domain::append::{Response, Send};
+use crate::domain::throughput::back_off::BackOff;
 use crate::domain::types::{BrokerId, TopicId, TopicPartition};
 use crate::kafka::append::classify;
 use crate::kafka::connection::Connection;
@@ -173,7 +173,7 @@ impl RequestDraft {
 /// The outcome of one batch, with the broker's error message if there is one.
 #[derive(Clone, Debug)]
 pub(super) struct Outcome {
-    pub(super) answer: Answer,
+    pub(super) answer: Response,
     pub(super) code: ErrorCode,
     pub(super) words: Option<Arc<str>>,
 }
@@ -204,7 +204,7 @@ pub(super) fn outcomes(sent: &[Sent], response: ProduceResponse) -> Vec<Outcome>
                 by_name.or_else(|| answers.remove(&(Arc::clone(&nameless), one.topic_id, index)));
             found.map_or(
                 Outcome {
-                    answer: Answer::Lost,
+                    answer: Response::Lost,
                     code: ErrorCode::NONE,
                     words: None,
                 },

@@ -16,12 +16,12 @@ use super::recorded::to;
 use super::{Alarm, Event, Mirror, cause_label};
 use crate::config::Acks;
 use crate::domain::append::{
-    Answer, AppendFailure, AppendMachine, Comparison, Effect, FillAnswer, ResumeCause,
+    AppendFailure, AppendMachine, Comparison, Effect, FillResponse, Response, ResumeCause,
 };
 use crate::domain::error_chain::chain;
-use crate::domain::partition::{Cause, Life, Stop};
+use crate::domain::partition::{Cause, State, Stop};
 use crate::domain::shard::PartitionWrite;
-use crate::domain::state::PartitionState;
+use crate::domain::state_topic::state::PartitionState;
 use crate::domain::types::ProducerId;
 use crate::kafka::cluster::{Lane, Side};
 use crate::kafka::connect::ConnectError;
@@ -117,7 +117,9 @@ impl Mirror {
                 count,
             } => {
                 let Some((broker, _)) = partition.leader else {
-                    self.tell(key, generation, |machine| machine.filled(FillAnswer::Lost));
+                    self.tell(key, generation, |machine| {
+                        machine.filled(FillResponse::Lost)
+                    });
                     return;
                 };
                 let fillers = Fillers {
@@ -149,7 +151,7 @@ impl Mirror {
         if !self.parts.group.lease().may_decide() {
             for one in self.markers.take_back() {
                 self.tell(one.key, one.generation, |machine| {
-                    machine.filled(FillAnswer::Lost)
+                    machine.filled(FillResponse::Lost)
                 });
             }
         }
@@ -176,7 +178,7 @@ impl Mirror {
                 self.list(key);
                 return;
             }
-            if matches!(partition.life, Life::Aligning { .. }) {
+            if matches!(partition.life, State::Aligning { .. }) {
                 if partition.recorded.value.state != PartitionState::Mirroring {
                     self.save(key, to(PartitionState::Mirroring));
                     return;
@@ -281,7 +283,7 @@ impl Mirror {
             .producer_generation
             .saturating_add(1);
         // The partition starts again when the state topic has the new producer id.
-        partition.end_work(Life::Resting);
+        partition.end_work(State::Resting);
         let name = &partition.name;
         info!(
             mirror = %self.name, topic = %name.topic, partition = name.partition, generation,
@@ -553,7 +555,7 @@ impl Mirror {
                             RequestError::TimedOut { .. } => "timeout",
                             _ => "connection",
                         };
-                        let unknown = Outcome { answer: Answer::Lost, code: ErrorCode::NONE, words: None };
+                        let unknown = Outcome { answer: Response::Lost, code: ErrorCode::NONE, words: None };
                         (vec![unknown; sent.len()], Some(lost))
                     }
                 };
@@ -607,8 +609,8 @@ impl Mirror {
             };
             match outcome.answer {
                 // Its batches go one by one next. The batch at fault is refused again, and counted.
-                Answer::Refused(_) if sent.is_joined => {}
-                Answer::Transient(_) | Answer::Refused(_) => {
+                Response::Refused(_) if sent.is_joined => {}
+                Response::Transient(_) | Response::Refused(_) => {
                     let label = outcome.code.name().unwrap_or("unknown");
                     self.parts
                         .metrics
@@ -618,13 +620,13 @@ impl Mirror {
                     partition.refusal = outcome.words;
                     self.parts.destination.request_refresh();
                 }
-                Answer::Appended { repeated: true, .. } => {
+                Response::Appended { repeated: true, .. } => {
                     self.parts.metrics.duplicate_answers.inc()
                 }
-                Answer::Appended {
+                Response::Appended {
                     repeated: false, ..
                 }
-                | Answer::Lost => {}
+                | Response::Lost => {}
             }
             let effect = partition
                 .machine

@@ -1,5 +1,5 @@
 //! Fetches partitions that are behind, in turns and on connections of their own. So the long poll of all other partitions stays small and
-//! quick. Must not choose the sizes of requests: `domain::distance` does.
+//! quick. Must not choose the sizes of requests: `domain::throughput::fetch_sizes` does.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -167,7 +167,7 @@ impl Mirror {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::domain::state::PartitionState;
+    use crate::domain::state_topic::state::PartitionState;
     use crate::domain::types::BrokerId;
     use crate::kafka::cluster::Lane;
     use crate::kafka::fetcher::FetchOutcome;

@@ -8,14 +8,14 @@ use super::partition::{Partition, PartitionKey};
 use super::source_leader::FetcherKey;
 use super::{COMPARED_AT_ONCE, Event, Mirror};
 use crate::domain::append::{Comparison, producer_id};
-use crate::domain::partition::{Incomparable, Life};
+use crate::domain::partition::{Incomparable, State};
 use crate::domain::types::LeaderEpoch;
 use crate::verify::alignment;
 
 /// The comparison with an empty copy reads no records, so more of them can share a round trip.
 const EMPTY_AT_ONCE: usize = 16;
 
-/// The reason of a partition whose topic is [outdated](crate::domain::desired::TopicSet::outdated).
+/// The reason of a partition whose topic is [outdated](crate::domain::topics::desired::TopicSet::outdated).
 const NOT_LISTED: &str = "both clusters have not listed the topic since its start";
 
 impl Mirror {
@@ -124,7 +124,7 @@ impl Mirror {
                     agreed.source_log_start_offset,
                     agreed.destination_log_start_offset,
                 );
-                if let Life::Aligning { unread, .. } = &mut partition.life {
+                if let State::Aligning { unread, .. } = &mut partition.life {
                     *unread = agreed.unread;
                 }
                 partition.agreed(&self.name, shared, &agreed);

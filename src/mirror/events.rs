@@ -12,11 +12,11 @@ use super::resting::RestingEnds;
 use super::seat::Ended;
 use super::source_leader::FetcherKey;
 use super::{Mirror, transactions};
-use crate::coordinator::{Unavailable, WriteAnswer};
-use crate::domain::append::{EndRead, FillAnswer, PRODUCER_EXPIRATION, ProducerEntry};
+use crate::coordinator::{Unavailable, WriteResponse};
+use crate::domain::append::{EndRead, FillResponse, PRODUCER_EXPIRATION, ProducerEntry};
 use crate::domain::partition::{SourceEnds, Undecided};
 use crate::domain::shard::PartitionWrite;
-use crate::domain::state_log::PartitionValue;
+use crate::domain::state_topic::values::PartitionValue;
 use crate::domain::types::{BrokerId, ProducerId};
 use crate::kafka::connect::ConnectError;
 use crate::kafka::connection::Connection;
@@ -37,7 +37,7 @@ pub(super) enum Event {
     EndsRead(Vec<(PartitionKey, u64, Option<EndRead>)>),
     Filled {
         lane: MarkerLane,
-        answers: Vec<(PartitionKey, u64, FillAnswer)>,
+        answers: Vec<(PartitionKey, u64, FillResponse)>,
     },
     Watermarks {
         broker: BrokerId,
@@ -72,7 +72,7 @@ pub(super) enum Event {
         producer_id: Option<ProducerId>,
     },
     Expiration(Option<Duration>),
-    Saved(Vec<(PartitionKey, PartitionWrite, WriteAnswer)>),
+    Saved(Vec<(PartitionKey, PartitionWrite, WriteResponse)>),
     StateRead(PartitionKey, Result<Option<PartitionValue>, Unavailable>),
     StopEnds(Vec<(PartitionKey, u64, Result<SourceEnds, NoEnds>)>),
     Probed {

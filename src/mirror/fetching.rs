@@ -12,15 +12,15 @@ use super::partition::{Partition, PartitionKey};
 use super::seat::{Asked, Backlog, Ended, FetcherSeat, Order};
 use super::source_leader::FetcherKey;
 use super::{Alarm, Event, Mirror, leaders_of, reads};
-use crate::domain::desired::TopicSet;
-use crate::domain::distance::Distance;
 use crate::domain::error_chain::chain;
+use crate::domain::failover::source_liveness;
 use crate::domain::partition::{Cause, SourceEnds};
-use crate::domain::silence;
+use crate::domain::throughput::fetch_sizes::Distance;
+use crate::domain::topics::desired::TopicSet;
 use crate::domain::types::{LeaderEpoch, TopicPartition};
 use crate::kafka::cluster::{Lane, Side};
 use crate::kafka::fetch_session::{FetchLimits, Wanted};
-use crate::kafka::fetcher::{FetchFault, FetchOutcome, Fetched, Fetcher};
+use crate::kafka::fetcher::{FetchError, FetchOutcome, Fetched, Fetcher};
 use crate::wire::batch::RawBatch;
 use crate::wire::error_code::ErrorCode;
 
@@ -235,7 +235,7 @@ impl Mirror {
             .config
             .fetch
             .max_wait
-            .saturating_add(silence::REFUSED);
+            .saturating_add(source_liveness::REFUSED);
         self.asked.push(
             async move {
                 let asked_at = Instant::now();
@@ -243,7 +243,7 @@ impl Mirror {
                     .fetch(cluster.clone(), key.source, lane, wanted, limits, timeout)
                     .await;
                 drop(reserved);
-                if matches!(outcome, Err(FetchFault::Connect { .. })) {
+                if matches!(outcome, Err(FetchError::Connect { .. })) {
                     reads::look_for_life(&cluster, &contact, patience).await;
                 }
                 Event::Fetched(Box::new(Ended {

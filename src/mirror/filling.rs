@@ -1,5 +1,5 @@
 //! Offsets without records: holes, the prefix of a log that begins above 0, and the beginning that the source has removed. Must not decide
-//! what is a hole; `domain::plan` does.
+//! what is a hole; `domain::records::plan` does.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -13,14 +13,14 @@ use super::partition::{Partition, PartitionKey};
 use super::permit::Permit;
 use super::queue::{Hole, Queued};
 use super::{Event, Mirror};
-use crate::domain::align::OnGap;
-use crate::domain::partition::{Beginning, Cause, Life, Prefix, Trim};
-use crate::domain::state::PartitionState;
-use crate::domain::state_log::Doubts;
+use crate::domain::partition::{Beginning, Cause, Prefix, State, Trim};
+use crate::domain::records::align::OnGap;
+use crate::domain::state_topic::state::PartitionState;
+use crate::domain::state_topic::values::DataLoss;
 use crate::domain::types::{BrokerId, LeaderEpoch, TopicPartition};
 use crate::kafka::cluster::{Cluster, Lane};
-use crate::kafka::offsets::{PartitionFault, delete_records};
-use crate::kafka::visible::{ReadOptions, VisibleReader};
+use crate::kafka::offsets::{PartitionError, delete_records};
+use crate::kafka::reader::{ReadOptions, VisibleReader};
 use crate::wire::error_code::ErrorCode;
 
 /// How long the source may take to show a batch behind a hole.
@@ -33,7 +33,7 @@ const SURELY_BEHIND: Duration = Duration::from_secs(2);
 const WIDE: i64 = 10_000;
 
 /// The result of the removal of a partition's first offsets: the new start of its log.
-pub(super) type Trimmed = (PartitionKey, u64, Result<i64, Option<PartitionFault>>);
+pub(super) type Trimmed = (PartitionKey, u64, Result<i64, Option<PartitionError>>);
 
 /// The order to remove the offsets of a partition below `start`.
 struct Removal {
@@ -144,7 +144,7 @@ impl Mirror {
         let (offsets, start) = match partition.life.beginning(cursor, &partition.logs, is_new) {
             Beginning::Record => {
                 // A prefix may be gone although the answer to its removal was lost.
-                if let Life::Aligning { prefix, .. } = &mut partition.life {
+                if let State::Aligning { prefix, .. } = &mut partition.life {
                     *prefix = None;
                 }
                 return true;
@@ -163,7 +163,7 @@ impl Mirror {
             self.fail(key, "prefix", reason, Cause::Permanent);
             return false;
         }
-        if let Life::Aligning { prefix, .. } = &mut partition.life {
+        if let State::Aligning { prefix, .. } = &mut partition.life {
             *prefix = Some(Prefix {
                 first_offset: cursor,
                 begun_at: Instant::now(),
@@ -339,7 +339,7 @@ impl Mirror {
             "the copy lagged for longer than the source keeps deletions (delete.retention.ms): some may have been missed, and the \
              copy may still have records that the source deleted; truemirror recover acknowledges this"
         );
-        self.doubt(key, |doubts| Doubts {
+        self.doubt(key, |doubts| DataLoss {
             uncertain_from: doubts.uncertain_from.or(Some(from)),
             ..doubts
         });
@@ -441,7 +441,7 @@ impl Mirror {
         match outcome {
             Ok(start) => {
                 partition.logs.destination_start = Some(start);
-                if let Life::Aligning { prefix, .. } = &mut partition.life
+                if let State::Aligning { prefix, .. } = &mut partition.life
                     && prefix.is_some_and(|prefix| start >= prefix.end_offset)
                 {
                     *prefix = None;
@@ -449,7 +449,7 @@ impl Mirror {
                     self.begin_mirroring(key);
                 }
             }
-            Err(Some(PartitionFault::Refused {
+            Err(Some(PartitionError::Refused {
                 code: code @ (ErrorCode::TOPIC_AUTHORIZATION_FAILED | ErrorCode::POLICY_VIOLATION),
                 ..
             })) => {
@@ -569,7 +569,7 @@ fn forecast(spent: Duration, done: i64, left: i64) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::domain::append::{Answer, DRAIN, EndRead, FillAnswer};
+    use crate::domain::append::{DRAIN, EndRead, FillResponse, Response};
     use crate::mirror::rig::Rig;
 
     #[tokio::test(start_paused = true)]
@@ -604,7 +604,7 @@ mod tests {
             rig.begin_fill(key);
             rig.pass_at_once(DRAIN);
             rig.end_read(key, 10);
-            rig.filled(key, FillAnswer::Written);
+            rig.filled(key, FillResponse::Written);
             rig.end_read(key, 11);
 
             rig.queue(key, 15);
@@ -616,7 +616,7 @@ mod tests {
             };
             assert_eq!(sent.unwrap().acks_all, acks_all);
             partition.queue.send();
-            let appended = Answer::Appended {
+            let appended = Response::Appended {
                 base_offset: 11,
                 repeated: false,
             };
@@ -631,7 +631,7 @@ mod tests {
                 log_end_offset,
                 high_watermark,
             });
-            let _next = machine.filled(FillAnswer::Written);
+            let _next = machine.filled(FillResponse::Written);
             assert_eq!(machine.acknowledged_end() == 16, is_filled, "{case}");
         }
     }

@@ -1,4 +1,4 @@
-//! Reads and records the [history](crate::domain::history) of the partitions that this process owns. Must not decide what it means.
+//! Reads and records the [history](crate::domain::failback::history) of the partitions that this process owns. Must not decide what it means.
 
 use std::sync::Arc;
 
@@ -7,12 +7,12 @@ use tracing::warn;
 use super::Mirror;
 use super::partition::{Partition, PartitionKey};
 use crate::coordinator::Earlier;
-use crate::domain::align::Shared;
-use crate::domain::history::{OwnRound, behind_stop, stopped_ends};
+use crate::domain::failback::history::{OwnRound, behind_stop, stopped_ends};
 use crate::domain::partition::Stop;
+use crate::domain::records::align::Shared;
 use crate::domain::shard::PartitionWrite;
-use crate::domain::state::PartitionState;
-use crate::domain::state_log::MirrorPartition;
+use crate::domain::state_topic::state::PartitionState;
+use crate::domain::state_topic::values::MirrorPartition;
 use crate::domain::types::TopicId;
 use crate::verify::alignment::Agreed;
 

@@ -6,11 +6,11 @@ use tracing::info;
 use super::Mirror;
 use super::partition::{Partition, PartitionKey};
 use super::recorded::{failed, to};
-use crate::domain::partition::{After, Failure, Life, WayOut};
-use crate::domain::recreate::{OnDivergence, begins_anew, divergence};
+use crate::domain::failback::recreate::{OnDivergence, begins_anew, divergence};
+use crate::domain::partition::{After, Failure, Recovery, State};
 use crate::domain::shard::PartitionWrite;
-use crate::domain::state::PartitionState;
-use crate::domain::state_log::Divergence;
+use crate::domain::state_topic::state::PartitionState;
+use crate::domain::state_topic::values::Divergence;
 use crate::domain::types::TopicPartition;
 use crate::kafka::group::Membership;
 
@@ -57,9 +57,9 @@ impl Mirror {
             }),
             ..failed(&reason, None)
         });
-        partition.end_work(Life::Failed(Failure {
+        partition.end_work(State::Failed(Failure {
             reason,
-            way_out: WayOut::Operator,
+            way_out: Recovery::Operator,
             written: told,
         }));
         if let Some(write) = write {

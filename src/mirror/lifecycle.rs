@@ -13,12 +13,11 @@ use tracing::{debug, info};
 use super::partition::{Partition, PartitionKey};
 use super::recorded::{Wish, failed, to};
 use super::{Alarm, Event, Mirror};
-use crate::coordinator::{Handle, Unavailable, WriteAnswer};
-use crate::domain::partition::{After, Failure, Life, Next, Scene, WayOut};
+use crate::coordinator::{Handle, Unavailable, WriteResponse};
+use crate::domain::partition::{After, Failure, Inputs, Next, Recovery, State};
 use crate::domain::shard::PartitionWrite;
-use crate::domain::state::{DesiredState, PartitionState};
-use crate::domain::state_log::{Doubts, MirrorPartition, PartitionValue};
-use crate::kafka::random::random;
+use crate::domain::state_topic::state::{DesiredState, PartitionState};
+use crate::domain::state_topic::values::{DataLoss, MirrorPartition, PartitionValue};
 
 /// The pause before a failed write of a state is repeated.
 pub(super) const WRITE_PAUSE: Duration = Duration::from_millis(200);
@@ -107,7 +106,7 @@ impl Mirror {
             return;
         }
         let recorded = partition.recorded.value.state;
-        let step = partition.life.next(&Scene {
+        let step = partition.life.next(&Inputs {
             desired: wish.desired,
             recorded,
             is_settled: partition.recorded.is_settled(),
@@ -140,8 +139,8 @@ impl Mirror {
         let Some(partition) = self.partitions.get_mut(&key) else {
             return;
         };
-        let was_at_work = partition.life != Life::Resting;
-        partition.end_work(Life::Resting);
+        let was_at_work = partition.life != State::Resting;
+        partition.end_work(State::Resting);
         if was_at_work {
             let (name, state) = (&partition.name, partition.state());
             info!(
@@ -159,7 +158,7 @@ impl Mirror {
         };
         let value = &partition.recorded.value;
         // The retry is already planned.
-        if let Life::Failed(failure) = &mut partition.life {
+        if let State::Failed(failure) = &mut partition.life {
             // The mirror's coordinator may have extended the reason.
             if let Some(words) = &value.error_message
                 && partition.recorded.is_settled()
@@ -169,17 +168,17 @@ impl Mirror {
             return;
         }
         let now = Instant::now();
-        let way_out = WayOut::of_recorded(value.retry_attempt, &policy, now, random());
+        let way_out = Recovery::of_recorded(value.retry_attempt, &policy, now, partition.jitter);
         let reason = value
             .error_message
             .as_deref()
             .unwrap_or("the partition failed under an earlier owner, which recorded no reason");
-        partition.end_work(Life::Failed(Failure {
+        partition.end_work(State::Failed(Failure {
             reason: reason.to_owned(),
             way_out,
             written: true,
         }));
-        if let WayOut::Retry(at) = way_out {
+        if let Recovery::Retry(at) = way_out {
             self.wake_at(at, Alarm::Retry(key));
         }
     }
@@ -197,7 +196,7 @@ impl Mirror {
     }
 
     /// Queues the write of new doubts about the copy, together with the known ones.
-    pub(super) fn doubt(&mut self, key: PartitionKey, more: impl FnOnce(Doubts) -> Doubts) {
+    pub(super) fn doubt(&mut self, key: PartitionKey, more: impl FnOnce(DataLoss) -> DataLoss) {
         if let Some(partition) = self.partitions.get_mut(&key) {
             let recorded = &mut partition.recorded;
             let known = recorded.doubts();
@@ -263,7 +262,12 @@ impl Mirror {
         );
     }
 
-    pub(super) fn saved(&mut self, key: PartitionKey, write: PartitionWrite, answer: WriteAnswer) {
+    pub(super) fn saved(
+        &mut self,
+        key: PartitionKey,
+        write: PartitionWrite,
+        answer: WriteResponse,
+    ) {
         let Some(name) = self.state_key(key) else {
             return;
         };
@@ -347,7 +351,7 @@ impl Mirror {
         let Some(partition) = self.partitions.get_mut(&key) else {
             return;
         };
-        if let Life::Failed(failure) = &mut partition.life {
+        if let State::Failed(failure) = &mut partition.life {
             failure.written |= partition.recorded.value.state == PartitionState::Failed;
         }
         let desired = partition.wish.unwrap_or_default().desired;
@@ -392,8 +396,8 @@ impl Mirror {
             return;
         };
         match partition.life {
-            Life::Stopping { .. } => self.go_on_stopping(key),
-            Life::Draining { after, .. } if partition.is_silent() => match after {
+            State::Stopping { .. } => self.go_on_stopping(key),
+            State::Draining { after, .. } if partition.is_silent() => match after {
                 After::Pause => {
                     let recorded = &partition.recorded;
                     if recorded.value.state == PartitionState::Pausing && recorded.is_settled() {
@@ -408,12 +412,12 @@ impl Mirror {
                     self.parts.group.given_up(round, [&name]);
                 }
             },
-            Life::Draining { .. }
-            | Life::Unknown
-            | Life::Resting
-            | Life::Aligning { .. }
-            | Life::Copying { .. }
-            | Life::Failed(_) => {}
+            State::Draining { .. }
+            | State::Unknown
+            | State::Resting
+            | State::Aligning { .. }
+            | State::Copying { .. }
+            | State::Failed(_) => {}
         }
     }
 

@@ -12,7 +12,7 @@ use futures::future::BoxFuture;
 use super::Event;
 use super::partition::PartitionKey;
 use super::permit::Permit;
-use crate::domain::append::FillAnswer;
+use crate::domain::append::FillResponse;
 use crate::domain::types::{BrokerId, ProducerEpoch, ProducerId, TopicPartition};
 use crate::kafka::cluster::{Cluster, Lane};
 use crate::wire::api::txn_markers::{
@@ -148,7 +148,7 @@ async fn write(
     lane: MarkerLane,
     sent: &[Fillers],
     timeout: Duration,
-) -> Vec<FillAnswer> {
+) -> Vec<FillResponse> {
     let connection = cluster.broker(lane.broker, lane.lane()).await;
     let request = request(sent);
     let response = match connection {
@@ -183,7 +183,7 @@ fn request(sent: &[Fillers]) -> WriteTxnMarkersRequest {
 
 /// Sorts a response by what was sent. The broker gives one result for each producer id and partition, however many markers there were. For
 /// a partition that the response leaves out, the outcome is unknown.
-fn answers(sent: &[Fillers], response: WriteTxnMarkersResponse) -> Vec<FillAnswer> {
+fn answers(sent: &[Fillers], response: WriteTxnMarkersResponse) -> Vec<FillResponse> {
     let mut codes: HashMap<(ProducerId, Arc<str>, i32), ErrorCode> = HashMap::new();
     for marker in response.markers {
         for topic in marker.topics {
@@ -204,13 +204,13 @@ fn answers(sent: &[Fillers], response: WriteTxnMarkersResponse) -> Vec<FillAnswe
     let answer = |one: &Fillers| {
         let name = &one.partition;
         match codes.get(&(one.producer_id, Arc::clone(&name.topic), name.partition)) {
-            None => FillAnswer::Lost,
-            Some(&ErrorCode::NONE) => FillAnswer::Written,
+            None => FillResponse::Lost,
+            Some(&ErrorCode::NONE) => FillResponse::Written,
             Some(
                 code @ (&ErrorCode::CLUSTER_AUTHORIZATION_FAILED
                 | &ErrorCode::TOPIC_AUTHORIZATION_FAILED),
-            ) => FillAnswer::Denied(code.0),
-            Some(code) => FillAnswer::Error(code.0),
+            ) => FillResponse::Denied(code.0),
+            Some(code) => FillResponse::Error(code.0),
         }
     };
     sent.iter().map(answer).collect()
@@ -293,10 +293,10 @@ mod tests {
         assert_eq!(
             answers(&sent, response),
             [
-                FillAnswer::Written,
-                FillAnswer::Error(fenced.0),
-                FillAnswer::Denied(denied.0),
-                FillAnswer::Lost
+                FillResponse::Written,
+                FillResponse::Error(fenced.0),
+                FillResponse::Denied(denied.0),
+                FillResponse::Lost
             ]
         );
     }

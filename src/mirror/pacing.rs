@@ -6,7 +6,7 @@ use bytesize::ByteSize;
 use tokio::time::Instant;
 
 use super::{Alarm, Mirror};
-use crate::domain::pace::Pace;
+use crate::domain::throughput::rate_limit::Pace;
 use crate::kafka::cluster::Side;
 
 /// For this long after a pause, a lag is explained by the limit.

@@ -12,14 +12,14 @@ use super::recorded::{Recorded, Wish};
 use super::shortfall::LeftBehind;
 use super::source_leader::SourceLeader;
 use crate::domain::append::{AppendConfig, AppendMachine};
-use crate::domain::history::{OwnRound, behind_stop};
-use crate::domain::lag::UpToDate;
-use crate::domain::partition::{Failure, Life, Logs, Progress, Trim, Undecided};
-use crate::domain::read_only::LIFTING;
-use crate::domain::state::PartitionState;
+use crate::domain::failback::history::{OwnRound, behind_stop};
+use crate::domain::partition::{Failure, Logs, Progress, State, Trim, Undecided};
+use crate::domain::records::verification::Verified;
+use crate::domain::state_topic::state::PartitionState;
 use crate::domain::status::{PartitionStatus, VerifiedStatus};
+use crate::domain::throughput::lag::UpToDate;
+use crate::domain::topics::read_only::LIFTING;
 use crate::domain::types::{BrokerId, LeaderEpoch, TopicId, TopicPartition};
-use crate::domain::verification::Verified;
 use crate::metrics::PartitionMetrics;
 
 /// The key of a partition in the mirror's table. A key is never used again.
@@ -37,7 +37,7 @@ pub(super) struct Partition {
     pub(super) wish: Option<Wish>,
     /// The partition's state in the state topic.
     pub(super) recorded: Recorded,
-    pub(super) life: Life<Instant>,
+    pub(super) life: State<Instant>,
     pub(super) machine: AppendMachine,
     /// Rises with each new machine. Results for an earlier machine are dropped.
     pub(super) generation: u64,
@@ -73,6 +73,8 @@ pub(super) struct Partition {
     pub(super) left_behind: Option<LeftBehind>,
     /// Retries since the last successful append.
     pub(super) attempts: u32,
+    /// From 0 to 1. Keeps partitions from retrying together.
+    pub(super) jitter: f64,
     pub(super) verification: Verification,
     pub(super) metrics: PartitionMetrics,
 }
@@ -100,7 +102,7 @@ impl Partition {
             destination_topic_id: ids.1,
             wish: None,
             recorded: Recorded::default(),
-            life: Life::Unknown,
+            life: State::Unknown,
             machine: AppendMachine::new(config),
             generation: 0,
             permits: Permits::default(),
@@ -121,6 +123,7 @@ impl Partition {
             differs_from: None,
             left_behind: None,
             attempts: 0,
+            jitter: crate::host::random::random(),
             verification: Verification::default(),
             metrics,
         }
@@ -138,7 +141,7 @@ impl Partition {
     }
 
     /// Begins a life without work on the logs.
-    pub(super) fn end_work(&mut self, life: Life<Instant>) {
+    pub(super) fn end_work(&mut self, life: State<Instant>) {
         self.renew(self.machine.config().clone());
         self.life = life;
     }
@@ -304,7 +307,7 @@ impl Partition {
 
     /// Why the partition is FAILED, or what it waits for.
     pub(super) fn waits_for(&self, now: Instant, source: &str) -> Option<String> {
-        if let Life::Failed(failure) = &self.life {
+        if let State::Failed(failure) = &self.life {
             return Some(failure.reason.clone());
         }
         if let Some(progress) = self.progress(now) {
@@ -351,7 +354,7 @@ impl Partition {
             next_retry_seconds: failure.and_then(Failure::retry_at).map(seconds_to),
             permanent: match failure {
                 Some(failure) => failure.is_permanent(),
-                None => self.life == Life::Resting && self.recorded.value.has_failed_for_good(),
+                None => self.life == State::Resting && self.recorded.value.has_failed_for_good(),
             },
             source_log_start_offset: logs.source_start,
             source_last_stable_offset: logs.source_ends.map(|ends| ends.last_stable_offset),

@@ -63,7 +63,7 @@ impl Permit {
 mod tests {
     use std::sync::Arc;
 
-    use crate::domain::partition::Life;
+    use crate::domain::partition::State;
     use crate::mirror::partition::PartitionKey;
     use crate::mirror::rig::Rig;
 
@@ -77,7 +77,7 @@ mod tests {
             },
             |rig, _| rig.membership.send_modify(|now| *now = Arc::default()),
             |rig, _| rig.mirror.parts.group.set_contact(false),
-            |rig, key| rig.partition(key).end_work(Life::Resting),
+            |rig, key| rig.partition(key).end_work(State::Resting),
             |rig, key| {
                 let name = rig.partition(key).name.clone();
                 rig.mirror.forget(&name, "released");

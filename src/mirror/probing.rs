@@ -1,5 +1,5 @@
 //! Watches a destination broker while it takes a backlog: how quickly it answers, and whether other producers write to it. Must not decide
-//! what follows: `domain::back_off` does.
+//! what follows: `domain::throughput::back_off` does.
 
 use std::time::Duration;
 

@@ -238,7 +238,7 @@ pub(super) async fn locate(
         TopicPartition,
         Result<crate::kafka::offsets::ListedOffset, _>,
     )>| {
-        let (_, found): (_, Result<_, crate::kafka::offsets::PartitionFault>) =
+        let (_, found): (_, Result<_, crate::kafka::offsets::PartitionError>) =
             answer.into_iter().next()?;
         Some(found.ok()?.offset)
     };

@@ -1,8 +1,8 @@
 //! A partition in the state topic: its desired state, its recorded state, and the next write. Must not send the write.
 
 use crate::domain::shard::PartitionWrite;
-use crate::domain::state::{DesiredState, PartitionState};
-use crate::domain::state_log::{Doubts, PartitionValue};
+use crate::domain::state_topic::state::{DesiredState, PartitionState};
+use crate::domain::state_topic::values::{DataLoss, PartitionValue};
 use crate::domain::types::TopicId;
 
 /// The orders for a topic in the state topic.
@@ -38,7 +38,7 @@ impl Recorded {
     }
 
     /// The known doubts about the copy, written or not.
-    pub(super) fn doubts(&self) -> Doubts {
+    pub(super) fn doubts(&self) -> DataLoss {
         let waiting = self.wanted.as_ref().and_then(|write| write.doubts);
         waiting.unwrap_or(self.value.doubts)
     }

@@ -9,9 +9,9 @@ use tracing::info;
 use super::partition::{Partition, PartitionKey};
 use super::shortfall::UNKNOWN;
 use super::{Mirror, REPORT_EVERY, SUMMARY_EVERY};
-use crate::domain::desired::TopicGate;
-use crate::domain::state::PartitionState;
+use crate::domain::state_topic::state::PartitionState;
 use crate::domain::status::{ClusterStatus, MirrorStatus, PartitionStatus, TopicError};
+use crate::domain::topics::desired::TopicGate;
 use crate::kafka::contact::ContactView;
 
 /// The health of a cluster, with its configured addresses.

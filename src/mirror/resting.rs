@@ -9,9 +9,9 @@ use futures::future::join_all;
 use super::partition::{Partition, PartitionKey};
 use super::reads::{read_offsets, source_ends};
 use super::{Alarm, Event, Mirror};
-use crate::domain::desired::{Sight, TopicGate, sight};
 use crate::domain::partition::SourceEnds;
-use crate::domain::state::PartitionState;
+use crate::domain::state_topic::state::PartitionState;
+use crate::domain::topics::desired::{TopicGate, TopicIdentity, sight};
 use crate::kafka::offsets::OffsetKind;
 
 /// The pause between two reads, and the time limit of each.
@@ -46,7 +46,7 @@ impl Mirror {
                 permanent: true,
                 ..
             })
-        ) && sight(partition.source_topic_id, Some(found), 0) == Sight::Same
+        ) && sight(partition.source_topic_id, Some(found), 0) == TopicIdentity::Same
     }
 
     pub(super) fn ask_resting_ends(&mut self) {

@@ -19,10 +19,10 @@ use super::seat::{Asked, Ended};
 use super::{Event, Mirror, MirrorParts};
 use crate::config::Config;
 use crate::coordinator::Handle;
-use crate::domain::append::{DRAIN, EndRead, FillAnswer};
-use crate::domain::desired::{Hold, TopicEntry, TopicGate, TopicSet};
-use crate::domain::state::PartitionState;
-use crate::domain::state_log::PartitionValue;
+use crate::domain::append::{DRAIN, EndRead, FillResponse};
+use crate::domain::state_topic::state::PartitionState;
+use crate::domain::state_topic::values::PartitionValue;
+use crate::domain::topics::desired::{Hold, TopicEntry, TopicGate, TopicSet};
 use crate::domain::types::{BrokerId, LeaderEpoch, TopicId, TopicPartition};
 use crate::kafka::cluster::{
     Cluster, ClusterOptions, Metadata, PartitionMetadata, Side, TopicMetadata,
@@ -93,9 +93,10 @@ pub(super) const DESTINATION_TOPIC_ID: TopicId = TopicId([2; 16]);
 /// The other ends of a mirror's channels. They must live as long as the mirror.
 pub(super) type Channels = (watch::Sender<Arc<TopicSet>>, mpsc::Receiver<Arc<str>>);
 
-/// A mirror's parts. Its topic `t` has one partition and is held. Copies are not compared: tests that are not about it have no answers.
+/// A mirror's parts. Its topic `t` is held. Copies are not compared: tests that are not about it have no answers.
 pub(super) fn parts(
     (source, destination): (Cluster, Cluster),
+    partitions: i32,
     states: Handle,
     group: GroupHandle,
     metrics: Metrics,
@@ -105,7 +106,7 @@ pub(super) fn parts(
     let mut config = PARSED.clone();
     config.verify.enabled = false;
     let entry = TopicEntry {
-        partitions: 1,
+        partitions,
         source_topic_id: SOURCE_TOPIC_ID,
         destination_topic_id: DESTINATION_TOPIC_ID,
         gate: TopicGate::Held(Hold {
@@ -166,7 +167,7 @@ impl Rig {
         let metrics = Metrics::new("0").unwrap();
         let states = Handle::of_nobody(metrics.clone());
         let clusters = (cluster(Side::Source), cluster(Side::Destination));
-        let (parts, channels) = parts(clusters, states, group, metrics);
+        let (parts, channels) = parts(clusters, 1, states, group, metrics);
         parts.source_contact.answered();
         let mirror = Mirror::new(parts);
         let mut rig = Self {
@@ -316,7 +317,7 @@ impl Rig {
     }
 
     /// The destination's leader answers a request of control batches.
-    pub(super) fn filled(&mut self, key: PartitionKey, answer: FillAnswer) {
+    pub(super) fn filled(&mut self, key: PartitionKey, answer: FillResponse) {
         let partition = self.partition(key);
         let (generation, (broker, _)) = (partition.generation, partition.leader.unwrap());
         self.hear(Event::Filled {

@@ -7,10 +7,10 @@ use tokio::time::Instant;
 
 use super::partition::PartitionKey;
 use super::source_leader::FetcherKey;
-use crate::domain::distance::Distance;
+use crate::domain::throughput::fetch_sizes::Distance;
 use crate::domain::types::LeaderEpoch;
 use crate::kafka::cluster::Lane;
-use crate::kafka::fetcher::{FetchFault, FetchOutcome, Fetcher};
+use crate::kafka::fetcher::{FetchError, FetchOutcome, Fetcher};
 
 /// The partitions and limits of a Fetch.
 #[derive(Debug)]
@@ -39,7 +39,7 @@ pub(super) struct Ended {
     pub(super) fetcher: Fetcher,
     pub(super) wanted: Vec<Asked>,
     pub(super) took: Duration,
-    pub(super) outcome: Result<FetchOutcome, FetchFault>,
+    pub(super) outcome: Result<FetchOutcome, FetchError>,
 }
 
 /// The partitions of a pair of leaders: their long poll and their backlog.

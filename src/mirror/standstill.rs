@@ -8,7 +8,7 @@ use tracing::{info, warn};
 use super::Mirror;
 use super::partition::{Partition, PartitionKey};
 use crate::domain::append::ResumeCause;
-use crate::domain::partition::{Life, Motion};
+use crate::domain::partition::{Motion, State};
 use crate::wire::error_code::ErrorCode;
 
 /// The maximum number of partitions that the log names at the same time. A dead broker halts thousands.
@@ -23,16 +23,16 @@ impl Partition {
     /// True unless the copy is known to be complete, or the partition rests. A FAILED partition has its own line in the log.
     fn waits(&self, now: Instant, long_poll: Duration) -> bool {
         match self.life {
-            Life::Resting | Life::Failed(_) => false,
-            Life::Copying { .. } => {
+            State::Resting | State::Failed(_) => false,
+            State::Copying { .. } => {
                 self.logs.lag() != Some(0)
                     || self.life.held_back_by().is_some()
                     || self.is_unheard(now, long_poll)
             }
-            Life::Unknown
-            | Life::Aligning { .. }
-            | Life::Draining { .. }
-            | Life::Stopping { .. } => true,
+            State::Unknown
+            | State::Aligning { .. }
+            | State::Draining { .. }
+            | State::Stopping { .. } => true,
         }
     }
 }

@@ -16,12 +16,12 @@ use super::shortfall::{LeftBehind, Shortfall, UNKNOWN};
 use super::undecided::undecided;
 use super::{Event, Mirror, reads};
 use crate::domain::append::{AppendMachine, Comparison};
-use crate::domain::desired::{Sight, sight};
-use crate::domain::partition::{Goal, Life, SourceEnds, Stop, StopScene, Task, Undecided};
+use crate::domain::failover::source_liveness::{self, Silence};
+use crate::domain::partition::{Goal, SourceEnds, State, Stop, StopInputs, Task, Undecided};
 use crate::domain::shard::PartitionWrite;
-use crate::domain::silence::{self, Silence};
-use crate::domain::state::PartitionState;
-use crate::domain::state_log::LastMirrorEpochsValue;
+use crate::domain::state_topic::state::PartitionState;
+use crate::domain::state_topic::values::LastMirrorEpochsValue;
+use crate::domain::topics::desired::{TopicIdentity, sight};
 
 /// The time limit of the question where the source's log ends. The question is repeated.
 const ENDS_TIMEOUT: Duration = Duration::from_secs(2);
@@ -37,7 +37,7 @@ impl Mirror {
     fn source_is_dead(&self) -> bool {
         let has_failed = self.parts.source_contact.view().error.is_some();
         let long_poll = self.parts.config.fetch.max_wait;
-        silence::is_known_dead(has_failed, Some(self.source_silent_for()), long_poll)
+        source_liveness::is_known_dead(has_failed, Some(self.source_silent_for()), long_poll)
     }
 
     /// True if a stop goes on without the source after a question about `partition` has got no answer.
@@ -74,7 +74,7 @@ impl Mirror {
         };
         // STOPPING has replaced the record of an earlier owner's failure, which may have been a difference.
         let is_countable = before != PartitionState::Failed
-            || partition.life != Life::Unknown
+            || partition.life != State::Unknown
             || partition.differs_from.is_some();
         // Only a question during the stop shows that the source is gone.
         partition.life = partition
@@ -121,7 +121,7 @@ impl Mirror {
                 Task::AskEnds => self.ask_source(key),
                 Task::AskUndecided(range) => self.ask_undecided(key, range),
                 Task::GiveUp => {
-                    let limit = silence::RECORDS;
+                    let limit = source_liveness::RECORDS;
                     let reason = format!("the source answers, but sent no record for {limit:?}");
                     self.stop_without_the_rest(key, reason);
                 }
@@ -154,13 +154,13 @@ impl Mirror {
         }
     }
 
-    fn stop_scene(&self, key: PartitionKey) -> Option<StopScene<Instant>> {
+    fn stop_scene(&self, key: PartitionKey) -> Option<StopInputs<Instant>> {
         let partition = self.partitions.get(&key)?;
         let (now, long_poll) = (Instant::now(), self.parts.config.fetch.max_wait);
         let found = self.parts.destination.leaders();
         let found = found.topic_id(&partition.name.topic);
         let recorded = &partition.recorded;
-        Some(StopScene {
+        Some(StopInputs {
             now,
             copied: partition.machine.acknowledged_end(),
             cursor: partition.machine.cursor(),
@@ -170,7 +170,8 @@ impl Mirror {
             source_is_silent: partition.is_unheard(now, long_poll) || self.source_is_dead(),
             high_watermark: partition.logs.destination_high_watermark,
             may_decide: self.ownership.holds(&partition.name),
-            is_same_topic: sight(partition.destination_topic_id, Some(found), 0) == Sight::Same,
+            is_same_topic: sight(partition.destination_topic_id, Some(found), 0)
+                == TopicIdentity::Same,
             may_write: recorded.value.state == PartitionState::Stopping
                 && recorded.is_settled()
                 && !partition.wish.is_some_and(|wish| wish.stop_waits),
@@ -303,7 +304,7 @@ impl Mirror {
         let copied = partition.machine.acknowledged_end();
         let name = &partition.name;
         let Some(found) = found else {
-            if alive && since.elapsed() < silence::RECORDS {
+            if alive && since.elapsed() < source_liveness::RECORDS {
                 stop.source_was_silent(Instant::now());
                 return;
             }
@@ -374,11 +375,11 @@ impl Mirror {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::domain::append::{DRAIN, FillAnswer};
+    use crate::domain::append::{DRAIN, FillResponse};
     use crate::domain::partition::{After, Cause, Trim};
     use crate::domain::shard::Refusal;
-    use crate::domain::state::DesiredState;
-    use crate::domain::state_log::PartitionValue;
+    use crate::domain::state_topic::state::DesiredState;
+    use crate::domain::state_topic::values::PartitionValue;
     use crate::domain::types::TopicId;
     use crate::kafka::cluster::{Metadata, Side};
     use crate::kafka::contact::Contact;
@@ -435,8 +436,8 @@ mod tests {
         }
     }
 
-    fn stopping(stop: Stop<Instant>) -> Life<Instant> {
-        Life::Stopping {
+    fn stopping(stop: Stop<Instant>) -> State<Instant> {
+        State::Stopping {
             stop,
             only_prefix: false,
             incomparable: None,
@@ -557,8 +558,8 @@ mod tests {
         use PartitionState as S;
         for (recorded, life) in [
             (S::Stopping, stopping(Stop::Drain)),
-            (S::Pausing, Life::Resting.draining(After::Pause)),
-            (S::Mirroring, Life::Resting.draining(After::Leave)),
+            (S::Pausing, State::Resting.draining(After::Pause)),
+            (S::Mirroring, State::Resting.draining(After::Leave)),
         ] {
             let mut rig = Rig::new();
             let key = rig.mirroring(10);
@@ -572,11 +573,11 @@ mod tests {
             partition.life = life.clone();
             partition.stand_still();
             assert!(!partition.is_silent());
-            rig.filled(key, FillAnswer::Lost);
+            rig.filled(key, FillResponse::Lost);
             rig.pass(Duration::from_secs(1));
             match life {
-                Life::Stopping { .. } => assert!(rig.is_fencing(key)),
-                Life::Draining {
+                State::Stopping { .. } => assert!(rig.is_fencing(key)),
+                State::Draining {
                     after: After::Pause,
                     ..
                 } => {
@@ -627,7 +628,7 @@ mod tests {
         use PartitionState as S;
         let end = stopping(Stop::End { end: 11 });
         for (life, wanted, found) in [
-            (Life::aligning().copying(), S::Stopping, S::Mirroring),
+            (State::aligning().copying(), S::Stopping, S::Mirroring),
             (end, S::Stopped, S::Stopping),
         ] {
             let mut rig = Rig::new();

@@ -11,15 +11,14 @@ use super::partition::{Partition, PartitionKey};
 use super::recorded::failed;
 use super::{Alarm, Mirror};
 use crate::domain::append::{AppendConfig, PRODUCER_EXPIRATION, producer_id};
-use crate::domain::desired::{TopicEntry, TopicGate};
-use crate::domain::partition::{After, Cause, Failure, Life, WayOut};
-use crate::domain::recreate::OnDivergence;
+use crate::domain::failback::recreate::OnDivergence;
+use crate::domain::partition::{After, Cause, Failure, Recovery, State};
 use crate::domain::shard::PartitionWrite;
-use crate::domain::state::DesiredState;
-use crate::domain::state_log::Divergence;
+use crate::domain::state_topic::state::DesiredState;
+use crate::domain::state_topic::values::Divergence;
 use crate::domain::status::with_command;
+use crate::domain::topics::desired::{TopicEntry, TopicGate};
 use crate::domain::types::TopicPartition;
-use crate::kafka::random::random;
 
 impl Mirror {
     pub(super) fn take_topics(&mut self) {
@@ -91,7 +90,7 @@ impl Mirror {
             && partition.life.leaves()
         {
             // The partition came back before its last answers. It takes its next step like a new one.
-            partition.life = Life::Unknown;
+            partition.life = State::Unknown;
             partition.wish = None;
         }
         match &entry.gate {
@@ -112,7 +111,7 @@ impl Mirror {
                 }
                 let failure = partition.life.failure();
                 if failure.is_some_and(Failure::is_of_topic) {
-                    partition.life = Life::Resting;
+                    partition.life = State::Resting;
                     self.decide(key);
                 } else if known.is_some() && known_as != entry.destination_topic_id {
                     self.decide(key);
@@ -163,7 +162,7 @@ impl Mirror {
         }
         self.look_anew(key);
         if let Some(partition) = self.partitions.get_mut(&key) {
-            partition.life = Life::aligning();
+            partition.life = State::aligning();
         }
     }
 
@@ -224,10 +223,10 @@ impl Mirror {
             partition.differs_from = Some(offset);
         }
         match &partition.life {
-            Life::Stopping { stop, .. } if stop.is_last() => return,
-            Life::Stopping { .. } => return self.stop_without_the_rest(key, reason),
+            State::Stopping { stop, .. } if stop.is_last() => return,
+            State::Stopping { .. } => return self.stop_without_the_rest(key, reason),
             // The next owner, or the next topic, shows whether the failure is still there.
-            Life::Draining {
+            State::Draining {
                 after: After::Leave | After::StandAside,
                 ..
             } => return self.go_on(key),
@@ -251,13 +250,13 @@ impl Mirror {
         let reason = with_command(&reason, &self.name, &partition.name.topic);
         let attempt = partition.attempts;
         let now = Instant::now();
-        let way_out = WayOut::of_new(cause, attempt, &policy, now, random());
+        let way_out = Recovery::of_new(cause, attempt, &policy, now, partition.jitter);
         if !matches!(cause, Cause::Topic { .. }) {
             partition.attempts = attempt.saturating_add(1);
         }
         let known = partition.life.failure();
         let first = attempt == 0 && known.is_none_or(|known| known.reason != reason);
-        partition.end_work(Life::Failed(Failure {
+        partition.end_work(State::Failed(Failure {
             reason: reason.clone(),
             way_out,
             written: false,
@@ -283,9 +282,9 @@ impl Mirror {
         if divergence.is_some() && on_divergence != OnDivergence::Fail {
             // The mirror's coordinator decides what follows, and reports it.
             info!(mirror = %self.name, topic = %name.topic, partition = name.partition, %reason, "partition diverged");
-        } else if first || !matches!(way_out, WayOut::Retry(_)) {
+        } else if first || !matches!(way_out, Recovery::Retry(_)) {
             let retry_in = match way_out {
-                WayOut::Retry(at) => format!("{:.1?}", at.saturating_duration_since(now)),
+                Recovery::Retry(at) => format!("{:.1?}", at.saturating_duration_since(now)),
                 // `sync` retries topics in its next round.
                 _ if passes_with_topic => "metadata_refresh_interval".to_owned(),
                 _ => "never".to_owned(),
@@ -301,7 +300,7 @@ impl Mirror {
         } else {
             debug!(mirror = %self.name, topic = %name.topic, partition = name.partition, attempt, %reason, "failed again");
         }
-        if let WayOut::Retry(at) = way_out {
+        if let Recovery::Retry(at) = way_out {
             self.wake_at(at, Alarm::Retry(key));
         }
     }
@@ -310,9 +309,9 @@ impl Mirror {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::domain::append::FillAnswer;
-    use crate::domain::state::PartitionState;
-    use crate::domain::state_log::PartitionValue;
+    use crate::domain::append::FillResponse;
+    use crate::domain::state_topic::state::PartitionState;
+    use crate::domain::state_topic::values::PartitionValue;
     use crate::kafka::group::Membership;
     use crate::mirror::rig::Rig;
 
@@ -334,7 +333,7 @@ mod tests {
             ..Membership::default()
         }));
         rig.mirror.take_topics();
-        rig.filled(key, FillAnswer::Lost);
+        rig.filled(key, FillResponse::Lost);
         rig.pass(std::time::Duration::from_secs(1));
         assert!(rig.partition(key).wish.is_none(), "looked up anew");
         rig.mirror.decide(key);

@@ -8,13 +8,13 @@ use tokio::time::Instant;
 
 use super::partition::{Partition, PartitionKey};
 use super::{Event, Mirror};
-use crate::domain::partition::{HeldBack, Life};
-use crate::domain::state::PartitionState;
+use crate::domain::partition::{HeldBack, State};
+use crate::domain::state_topic::state::PartitionState;
 use crate::domain::status::OpenTransaction;
 use crate::domain::types::{BrokerId, TopicId, TopicPartition};
 use crate::kafka::cluster::{Cluster, Lane};
 use crate::kafka::offsets::describe_producers;
-use crate::kafka::visible::{ReadOptions, VisibleReader};
+use crate::kafka::reader::{ReadOptions, VisibleReader};
 
 /// If the last stable offset stands still for this long with records behind it, the source is asked for the reason.
 const STANDS_STILL: Duration = Duration::from_secs(5);
@@ -53,7 +53,7 @@ impl Mirror {
                     .is_some_and(|records| records > 0);
             let ends = partition.logs.source_ends;
             let at = ends.map_or(-1, |ends| ends.last_stable_offset);
-            let Life::Copying { held_back, .. } = &mut partition.life else {
+            let State::Copying { held_back, .. } = &mut partition.life else {
                 continue;
             };
             held_back.take_if(|held| !open || held.last_stable_offset != at);
@@ -115,7 +115,7 @@ impl Mirror {
     pub(super) fn open_transaction(&mut self, (key, generation, at, found): Answer) {
         if let Some(partition) = self.partitions.get_mut(&key)
             && partition.generation == generation
-            && let Life::Copying {
+            && let State::Copying {
                 held_back: Some(held),
                 ..
             } = &mut partition.life

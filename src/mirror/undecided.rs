@@ -10,7 +10,7 @@ use super::partition::Partition;
 use crate::domain::partition::{Hidden, Transactions, Undecided};
 use crate::domain::types::{BatchHeader, ProducerId, TopicId, TopicPartition};
 use crate::kafka::cluster::{Cluster, Lane};
-use crate::kafka::visible::{ReadError, ReadOptions, VisibleReader};
+use crate::kafka::reader::{ReadError, ReadOptions, VisibleReader};
 use crate::wire::batch::RawBatch;
 
 /// The time limit for reading one batch.

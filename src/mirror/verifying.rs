@@ -12,7 +12,7 @@ use tracing::{debug, warn};
 use super::partition::{Partition, PartitionKey, Verification};
 use super::{Event, Mirror, TICK};
 use crate::domain::partition::Cause;
-use crate::domain::verification::Allowance;
+use crate::domain::records::verification::Allowance;
 use crate::verify::{LogRange, Outcome, PartitionReport, Sample, VerifyOptions};
 
 /// The size that one answer of a broker should have.
@@ -214,7 +214,7 @@ impl Mirror {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::domain::state::PartitionState;
+    use crate::domain::state_topic::state::PartitionState;
     use crate::mirror::rig::Rig;
     use crate::verify::Difference;
 

@@ -6,9 +6,9 @@ use tokio::time::Instant;
 
 use super::partition::{Partition, PartitionKey};
 use super::{Alarm, Event, Mirror, OLD_LEADER_GRACE, reads};
-use crate::domain::append::Answer;
-use crate::domain::partition::{Cause, Life};
-use crate::domain::state::PartitionState;
+use crate::domain::append::Response;
+use crate::domain::partition::{Cause, State};
+use crate::domain::state_topic::state::PartitionState;
 use crate::domain::types::BrokerId;
 use crate::kafka::offsets::OffsetKind;
 
@@ -17,7 +17,7 @@ impl Partition {
     fn is_idle(&self) -> bool {
         matches!(
             self.life,
-            Life::Copying {
+            State::Copying {
                 held_back: None,
                 ..
             }
@@ -48,7 +48,7 @@ impl Mirror {
         // Asks again for partitions that still wait for their topic's configs to be held. The queue to `sync` was full, or the topic came
         // late.
         for key in self.keys_where(keys, |partition| {
-            matches!(partition.life, Life::Aligning { .. }) && partition.machine.cursor().is_some()
+            matches!(partition.life, State::Aligning { .. }) && partition.machine.cursor().is_some()
         }) {
             self.begin_mirroring(key);
         }
@@ -112,7 +112,7 @@ impl Mirror {
             return;
         };
         for first_offset in partition.machine.unanswered() {
-            let effect = partition.machine.answered(first_offset, Answer::Lost);
+            let effect = partition.machine.answered(first_offset, Response::Lost);
             self.effects.push_back((key, partition.generation, effect));
         }
     }
@@ -248,7 +248,7 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
-    use crate::domain::append::{DRAIN, EndRead, FillAnswer};
+    use crate::domain::append::{DRAIN, EndRead, FillResponse};
     use crate::kafka::cluster::Side;
     use crate::kafka::fetcher::FetchOutcome;
     use crate::mirror::appender::LaneKey;
@@ -283,9 +283,9 @@ mod tests {
         assert!(!rig.is_fetching(key), "nothing could be done with it");
         // Silence, the fence, and the rest.
         rig.end_read(key, 10);
-        rig.filled(key, FillAnswer::Written);
+        rig.filled(key, FillResponse::Written);
         rig.end_read(key, 11);
-        rig.filled(key, FillAnswer::Written);
+        rig.filled(key, FillResponse::Written);
         rig.end_read(key, 20);
         assert_eq!(queued(&mut rig, key), (0, 0));
         assert!(rig.is_fetching(key));

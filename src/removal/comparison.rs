@@ -3,8 +3,8 @@
 use futures::{StreamExt, stream};
 
 use super::subject::{Subject, Unknown};
-use crate::domain::history::behind_stop;
-use crate::domain::state_log::MirrorPartition;
+use crate::domain::failback::history::behind_stop;
+use crate::domain::state_topic::values::MirrorPartition;
 use crate::takeover::Cut;
 use crate::verify::Surplus;
 use crate::verify::alignment::Alignment;

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use super::subject::{Subject, Unknown};
-use crate::domain::desired::Values;
+use crate::domain::topics::desired::Values;
 use crate::domain::types::{ProducerEpoch, ProducerId};
 use crate::kafka::admin::describe_cluster;
 use crate::kafka::cluster::{Lane, Side};

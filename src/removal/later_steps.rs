@@ -7,10 +7,10 @@ use std::time::Duration;
 use super::control_records::{may_write_control_records, needs_control_records};
 use super::obstacle::{Obstacle, Resource, is_denied};
 use super::subject::{Subject, Unknown};
-use crate::domain::desired::{Policy, Values, Wanted, creation, held_configs};
-use crate::domain::rescue::rescue_prefix;
 use crate::domain::takeover::Tiering;
-use crate::domain::topic_configs::to_be_held;
+use crate::domain::topics::configs::to_be_held;
+use crate::domain::topics::desired::{Policy, Values, Wanted, creation, held_configs};
+use crate::domain::topics::rescue::rescue_prefix;
 use crate::kafka::admin::{
     Configs, NewTopic, create_topic, describe_broker_configs, describe_configs, effective, passes,
     to_be_copied, topic_configs, validate_topic_configs,

@@ -6,15 +6,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::config::{Mirror, NamePatterns};
-use crate::domain::align::Shared;
-use crate::domain::desired::Wanted;
 use crate::domain::error_chain::chain;
-use crate::domain::recreate::OnDivergence;
-use crate::domain::rescue::rescue_topic;
-use crate::domain::state_log::PartitionValue;
+use crate::domain::failback::recreate::OnDivergence;
+use crate::domain::records::align::Shared;
+use crate::domain::state_topic::values::PartitionValue;
+use crate::domain::topics::desired::Wanted;
+use crate::domain::topics::rescue::rescue_topic;
 use crate::domain::types::TopicPartition;
 use crate::kafka::cluster::{Cluster, Lane, Side, TopicMetadata};
-use crate::kafka::visible::{ReadOptions, VisibleReader};
+use crate::kafka::reader::{ReadOptions, VisibleReader};
 use crate::verify::{BothTopics, Ends, VerifyOptions, read_ends};
 
 /// How long a partition may be without a leader that answers.

@@ -8,7 +8,7 @@ use crate::domain::types::{TopicId, TopicPartition};
 use crate::kafka::cluster::{Cluster, Lane};
 use crate::kafka::cursor::Cursor;
 use crate::kafka::offsets::{OffsetKind, list_offsets};
-use crate::kafka::visible::{ReadError, ReadOptions, VisibleReader};
+use crate::kafka::reader::{ReadError, ReadOptions, VisibleReader};
 use crate::wire::records::Record;
 
 /// Both clusters, with the topic's id on each.

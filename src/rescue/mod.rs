@@ -24,8 +24,8 @@ use crate::kafka::admin::AdminError;
 use crate::kafka::cluster::{Cluster, ClusterError, Topics};
 use crate::kafka::connect::BadAddress;
 use crate::kafka::cursor::Cursor;
-use crate::kafka::visible::ReadError;
-use crate::kafka::words::same;
+use crate::kafka::reader::ReadError;
+use crate::kafka::record_format::same;
 use crate::wire::encode::EncodeError;
 use crate::wire::error_code::ErrorCode;
 use crate::wire::records::Record;
@@ -116,7 +116,7 @@ pub struct RescueParts {
     pub destination_topic_id: TopicId,
     /// Its number of partitions at the destination.
     pub partitions: i32,
-    /// The name of the rescue topic, by [`rescue_topic`](crate::domain::rescue::rescue_topic). After a crash it must be the same again.
+    /// The name of the rescue topic, by [`rescue_topic`](crate::domain::topics::rescue::rescue_topic). After a crash it must be the same again.
     pub rescue_topic: Arc<str>,
     /// The number of replicas of the rescue topic; -1 for the broker's default.
     pub replication_factor: i16,

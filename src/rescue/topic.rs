@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::domain::desired::max_message_bytes;
+use crate::domain::topics::desired::max_message_bytes;
 use crate::domain::types::TopicId;
 use crate::kafka::admin::{AdminError, NewTopic, create_topic, describe_configs, effective};
 use crate::kafka::connection::Connection;

@@ -7,11 +7,11 @@ use tokio::time::timeout;
 
 use super::RescueError;
 use crate::domain::append::{AppendConfig, Comparison, producer_id};
-use crate::domain::rescue::{OFFSET_HEADER, PARTITION_HEADER, TIMESTAMP_HEADER};
+use crate::domain::topics::rescue::{OFFSET_HEADER, PARTITION_HEADER, TIMESTAMP_HEADER};
 use crate::domain::types::{TopicId, TopicPartition};
 use crate::kafka::append::{Appended, LogAppender, Standing};
 use crate::kafka::cluster::{Cluster, Lane};
-use crate::kafka::visible::{ReadError, ReadOptions, VisibleReader};
+use crate::kafka::reader::{ReadError, ReadOptions, VisibleReader};
 use crate::wire::records::{Header, Record};
 
 /// The owner name in producer ids of rescue partitions.

@@ -10,8 +10,8 @@ use crate::config::NamePatterns;
 use crate::coordinator::Unavailable;
 use crate::coordinator::messages::{refused, unavailable};
 use crate::domain::shard::{PartitionWrite, Refusal, TopicChange};
-use crate::domain::state::{DesiredState, PartitionState};
-use crate::domain::state_log::{Doubts, MirrorPartition, PartitionValue};
+use crate::domain::state_topic::state::{DesiredState, PartitionState};
+use crate::domain::state_topic::values::{DataLoss, MirrorPartition, PartitionValue};
 use crate::wire::error_code::ErrorCode;
 use crate::wire::mirror_rpc::{
     DeleteClusterMirrorRequest, MirrorAnswer, MirrorTopicName, MirrorTopicResult,
@@ -412,7 +412,7 @@ fn recovery(value: &PartitionValue) -> PartitionWrite {
         state: failed.then_some(retried_as),
         expected_state_epoch: Some(value.state_epoch),
         retry_attempt: failed.then_some(0),
-        doubts: Some(Doubts::default()),
+        doubts: Some(DataLoss::default()),
         ..PartitionWrite::default()
     }
 }

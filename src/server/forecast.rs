@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use futures::future::{BoxFuture, join_all};
 
-use crate::domain::forecast::{Forecast, Loss, Open, Repeat};
+use crate::domain::failover::forecast::{Forecast, Loss, Open, Repeat};
 use crate::domain::types::TopicPartition;
 use crate::wire::mirror_rpc::{
     ForecastGroup, ForecastPartition, ForecastTransaction, MirrorForecast,

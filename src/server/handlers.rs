@@ -13,8 +13,8 @@ use crate::coordinator::messages::{
     generation_of, read_result, refused, unavailable, write_of, write_result,
 };
 use crate::domain::shard::{Refusal, TopicChange};
-use crate::domain::state::DesiredState;
-use crate::domain::state_log::MirrorPartition;
+use crate::domain::state_topic::state::DesiredState;
+use crate::domain::state_topic::values::MirrorPartition;
 use crate::wire::error_code::ErrorCode;
 use crate::wire::mirror_rpc::{
     DeleteClusterMirrorRequest, DeleteClusterMirrorResponse, DescribeClusterMirrorsRequest,
@@ -297,7 +297,7 @@ const UNSOUND: &str = "names must have 1 to 249 characters, partitions must not 
 mod tests {
     use super::*;
     use crate::coordinator::Handle;
-    use crate::domain::state_log::{MirrorValue, StateKey, StateRecord, StateValue};
+    use crate::domain::state_topic::values::{MirrorValue, StateKey, StateRecord, StateValue};
     use crate::domain::status::Status;
     use crate::server::{ConfiguredMirror, Forecasts};
 

@@ -9,7 +9,7 @@ use futures::future::BoxFuture;
 use super::forecast::Forecasts;
 use crate::config::NameFilter;
 use crate::coordinator::Handle;
-use crate::domain::additions::Listing;
+use crate::domain::failover::additions::Listing;
 use crate::domain::status::Status;
 use crate::wire::mirror_rpc::{MirrorMember, MirrorRemovals, RemovalQuery};
 

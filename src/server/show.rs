@@ -6,11 +6,11 @@ use std::sync::Arc;
 use super::mirror_service::MirrorService;
 use crate::coordinator::LastRounds;
 use crate::coordinator::messages::refused;
-use crate::domain::read_only::LIFTING;
 use crate::domain::shard::Refusal;
-use crate::domain::state::{DesiredState, PartitionState};
-use crate::domain::state_log::{MirrorPartition, PartitionValue, TopicValue};
+use crate::domain::state_topic::state::{DesiredState, PartitionState};
+use crate::domain::state_topic::values::{MirrorPartition, PartitionValue, TopicValue};
 use crate::domain::status::{JobStatus, MirrorStatus, PartitionStatus, with_command};
+use crate::domain::topics::read_only::LIFTING;
 use crate::domain::types::TopicPartition;
 use crate::wire::mirror_rpc::{
     DescribeClusterMirrorsRequest, DescribedMirror, DescribedMirrorJob, DescribedMirrorPartition,

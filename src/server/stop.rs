@@ -1,5 +1,5 @@
 //! Answers a stop. Lists a living source first, so that the stop also copies the topics and partitions that the source added since the
-//! last refresh. Must not ask a cluster itself, nor decide: `domain::additions` and `domain::shard` do.
+//! last refresh. Must not ask a cluster itself, nor decide: `domain::failover::additions` and `domain::shard` do.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -12,9 +12,9 @@ use tracing::warn;
 use super::changes::{Failure, matcher, seen_offset, topic_result};
 use super::mirror_service::MirrorService;
 use crate::coordinator::messages::{refused, unavailable};
-use crate::domain::additions::Listing;
-use crate::domain::state::{DesiredState, PartitionState};
-use crate::domain::state_log::{Addition, MirrorPartition};
+use crate::domain::failover::additions::Listing;
+use crate::domain::state_topic::state::{DesiredState, PartitionState};
+use crate::domain::state_topic::values::{Addition, MirrorPartition};
 use crate::wire::mirror_rpc::{MirrorTopicResult, StopMirrorTopicsRequest};
 
 /// The stop of recorded topics waits this long for the listing. After that the stop begins, and the mirror's coordinator goes on listing.

@@ -1,5 +1,5 @@
 //! Copies ACLs: the source's ACLs that the configuration selects are created at the destination, and removed there when the source
-//! removes them. Must not decide which: `domain::acls` does. Must not touch an ACL that the mirror did not create.
+//! removes them. Must not decide which: `domain::access::acls` does. Must not touch an ACL that the mirror did not create.
 //!
 //! A round compares the ACLs of both clusters with those that the state topic lists as the mirror's. An ACL is listed before it is
 //! created, and taken off the list after it is removed. After a crash in between, the list has an ACL that does not exist: the next round
@@ -13,10 +13,10 @@ use tracing::{debug, info};
 
 use super::acl_error::{AclError, acl_error, at_destination, is_certain, remedy};
 use crate::config::AclFilter;
-use crate::domain::acls::{AclChanges, AclRule, Operation};
-use crate::domain::read_only::is_probe;
-use crate::domain::state::DesiredState;
+use crate::domain::access::acls::{AclChanges, AclRule, Operation};
+use crate::domain::state_topic::state::DesiredState;
 use crate::domain::status::JobName;
+use crate::domain::topics::read_only::is_probe;
 use crate::kafka::acls::{ACLS_AT_ONCE, create_acls, delete_acls, describe_acls};
 use crate::kafka::admin::{Refusal, describe_cluster};
 use crate::kafka::cluster::{Lane, Side};
@@ -285,7 +285,7 @@ async fn may_alter(to: &Connection, limit: Duration) -> Result<(), AclError> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::domain::acls::tests::rule;
+    use crate::domain::access::acls::tests::rule;
     use crate::wire::error_code::ErrorCode;
 
     #[test]

@@ -4,8 +4,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::domain::desired::Wanted;
-use crate::domain::topic_configs::OneByOne;
+use crate::domain::topics::configs::OneByOne;
+use crate::domain::topics::desired::Wanted;
 use crate::kafka::admin::{Refusal, alter_topic_configs};
 use crate::kafka::connection::{Connection, RequestError};
 

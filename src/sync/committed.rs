@@ -8,9 +8,11 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use super::recorded_groups::Change;
-use crate::domain::group_records::{GroupKey, GroupRecords, GroupValue, commits_key, own_commits};
 use crate::domain::groups::own_commits::{TopicOffsets, Tracker};
 use crate::domain::groups::{OffsetVerdict, offset_verdict};
+use crate::domain::state_topic::group_records::{
+    GroupKey, GroupRecords, GroupValue, commits_key, own_commits,
+};
 use crate::domain::types::{BrokerId, TopicId, TopicPartition};
 use crate::kafka::group_offsets::{Committed, Logs};
 
@@ -219,7 +221,7 @@ impl OurOffsets {
 mod tests {
     use super::*;
 
-    use crate::domain::group_records::OwnCommits;
+    use crate::domain::state_topic::group_records::OwnCommits;
 
     fn partition() -> TopicPartition {
         TopicPartition::new("t", 0)

@@ -1,5 +1,5 @@
 //! Copies topic configs: a config that is set for a mirrored topic at the source is set at the destination, and no other is. Must not put
-//! held configs in force: `sync::topics` does. Must not decide what to change: `domain::topic_configs` does.
+//! held configs in force: `sync::topics` does. Must not decide what to change: `domain::topics::configs` does.
 //!
 //! One loop for each mirror runs on the mirror's coordinator. A round describes all held topics at both clusters, a few hundred in a
 //! request. A difference is sent once. A refused config is logged once; it is sent again when the source's value has changed, or much
@@ -19,13 +19,13 @@ use tracing::{debug, info, warn};
 
 use crate::config::NamePatterns;
 use crate::coordinator::Upstream;
-use crate::domain::desired::{
-    Hold, TopicGate, TopicSet, Values, Wanted, held_configs, is_copied, tombstones_kept,
-};
 use crate::domain::error_chain::chain;
 use crate::domain::status::JobName;
-use crate::domain::topic_configs::{
+use crate::domain::topics::configs::{
     Ledger, Own, differences, in_words, is_to_be_held_anew, renewed,
+};
+use crate::domain::topics::desired::{
+    Hold, TopicGate, TopicSet, Values, Wanted, held_configs, is_copied, tombstones_kept,
 };
 use crate::domain::types::TopicId;
 use crate::kafka::admin::{

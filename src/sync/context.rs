@@ -9,8 +9,8 @@ use tokio_util::sync::CancellationToken;
 
 use super::jobs::Jobs;
 use crate::coordinator::Handle;
-use crate::domain::desired::TopicSet;
-use crate::domain::state::DesiredState;
+use crate::domain::state_topic::state::DesiredState;
+use crate::domain::topics::desired::TopicSet;
 use crate::kafka::cluster::Cluster;
 use crate::kafka::contact::Contact;
 use crate::metrics::Metrics;

@@ -1,5 +1,5 @@
 //! Asks both clusters what a failover would lose if the source died now. Any process can answer for a whole mirror. Must not change
-//! anything, and not decide what counts as lost: `domain::forecast` does.
+//! anything, and not decide what counts as lost: `domain::failover::forecast` does.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -17,11 +17,11 @@ use super::listing::Lister;
 use super::unmatched::{Log, Overlap};
 use crate::config::NameFilter;
 use crate::domain::error_chain::chain;
-use crate::domain::forecast::{
+use crate::domain::failback::recreate::OnDivergence;
+use crate::domain::failover::forecast::{
     Batch, Count, Forecast, Loss, Open, Repeat, StopTime, Tail, repeated,
 };
-use crate::domain::recreate::OnDivergence;
-use crate::domain::state::{DesiredState, PartitionState};
+use crate::domain::state_topic::state::{DesiredState, PartitionState};
 use crate::domain::types::{BrokerId, LeaderEpoch, TopicId, TopicPartition};
 use crate::kafka::cluster::{Cluster, Lane, Metadata, Topics};
 use crate::kafka::group_offsets::{
@@ -29,7 +29,7 @@ use crate::kafka::group_offsets::{
     read_offsets_at,
 };
 use crate::kafka::offsets::{OffsetKind, describe_producers, list_offsets};
-use crate::kafka::visible::{ReadError, ReadOptions, VisibleReader};
+use crate::kafka::reader::{ReadError, ReadOptions, VisibleReader};
 
 /// The time limit of each answer. The caller waits for the forecast.
 const PATIENCE: Duration = Duration::from_secs(5);

@@ -19,10 +19,10 @@ use tracing::{debug, info};
 
 use crate::config::NameFilter;
 use crate::coordinator::Unavailable;
-use crate::domain::forecast::repeated;
-use crate::domain::group_records::{Ends, GroupKey, all_commits, commits_key};
-use crate::domain::state::{DesiredState, PartitionState};
-use crate::domain::state_log::MirrorPartition;
+use crate::domain::failover::forecast::repeated;
+use crate::domain::state_topic::group_records::{Ends, GroupKey, all_commits, commits_key};
+use crate::domain::state_topic::state::{DesiredState, PartitionState};
+use crate::domain::state_topic::values::MirrorPartition;
 use crate::domain::status::JobName;
 use crate::domain::types::{BrokerId, TopicPartition};
 use crate::kafka::cluster::{Lane, Side, Topics};

@@ -14,11 +14,11 @@ use super::context::MirrorContext;
 use super::recorded_groups::{Change, Recorded};
 use super::tally::Tally;
 use crate::coordinator::Unavailable;
-use crate::domain::group_records::{
+use crate::domain::state_topic::group_records::{
     Ends, GroupKey, GroupRecords, GroupValue, OwnCommits, all_commits, commits_key,
     inherited_topics, own_commits,
 };
-use crate::domain::state::DesiredState;
+use crate::domain::state_topic::state::DesiredState;
 use crate::domain::types::{BrokerId, TopicPartition};
 use crate::kafka::cluster::{Lane, Side};
 use crate::kafka::group_offsets::{

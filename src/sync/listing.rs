@@ -8,10 +8,10 @@ use tokio::time::timeout;
 
 use super::context::MirrorContext;
 use crate::config::NameFilter;
-use crate::domain::additions::{Listing, UNHEARD};
-use crate::domain::desired::{TopicGate, another_source, may_be_mirrored};
-use crate::domain::drill::is_own_canary;
-use crate::domain::recreate::OnDivergence;
+use crate::domain::failback::recreate::OnDivergence;
+use crate::domain::failover::additions::{Listing, UNHEARD};
+use crate::domain::topics::desired::{TopicGate, another_source, may_be_mirrored};
+use crate::domain::topics::drill::is_own_canary;
 use crate::kafka::cluster::{Metadata, Topics};
 
 /// The time for a source that was unreachable to show that it is back.

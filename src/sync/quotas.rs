@@ -1,4 +1,4 @@
-//! Copies client quotas from the source to the destination. Must not decide which: `domain::quotas` does.
+//! Copies client quotas from the source to the destination. Must not decide which: `domain::access::quotas` does.
 //!
 //! One loop for each mirror runs on the mirror's coordinator, while at least one topic is mirrored. After a failover the destination
 //! keeps its own quotas.
@@ -7,9 +7,9 @@ use std::sync::Arc;
 
 use tracing::info;
 
+use crate::domain::access::quotas::quota_changes;
 use crate::domain::error_chain::chain;
-use crate::domain::quotas::quota_changes;
-use crate::domain::state::DesiredState;
+use crate::domain::state_topic::state::DesiredState;
 use crate::domain::status::JobName;
 use crate::kafka::admin::AdminError;
 use crate::kafka::cluster::{Lane, Side};

@@ -1,5 +1,5 @@
 //! Makes mirrored topics read-only: an ACL denies Write to everybody if the configuration says so (`mirror.read_only = "acl"`). Also
-//! removes these ACLs. Must not decide: `domain::read_only` does. Must not touch an ACL that the mirror did not create.
+//! removes these ACLs. Must not decide: `domain::topics::read_only` does. Must not touch an ACL that the mirror did not create.
 //!
 //! A job on the mirror's coordinator creates the ACLs soon after the topics are held, many in one request. It checks the state topic
 //! often, and the ACLs rarely. For a stopped topic, the step of `sync::topics` that restores the configs also removes the ACL. Only one
@@ -17,11 +17,11 @@ use tracing::{debug, info, warn};
 use super::acl_error::{AclError, at_destination, is_certain, remedy};
 use super::context::MirrorContext;
 use super::super_user::{Standing, wait_for_rules};
-use crate::domain::acls::AclRule;
+use crate::domain::access::acls::AclRule;
 use crate::domain::error_chain::chain;
-use crate::domain::read_only::{ReadOnlyChanges, ReadOnlyPolicy, Wish, rule, wish};
-use crate::domain::state_log::TopicValue;
+use crate::domain::state_topic::values::TopicValue;
 use crate::domain::status::JobName;
+use crate::domain::topics::read_only::{ReadOnlyChanges, ReadOnlyPolicy, Wish, rule, wish};
 use crate::domain::types::BrokerId;
 use crate::kafka::acls::{ACLS_AT_ONCE, create_acls, delete_acls, describe_acls_like};
 use crate::kafka::admin::Refusal;

@@ -5,7 +5,9 @@ use std::sync::Arc;
 
 use super::context::MirrorContext;
 use crate::coordinator::{Handle, Unavailable};
-use crate::domain::group_records::{GroupKey, GroupRecords, GroupValue, inherited_topics};
+use crate::domain::state_topic::group_records::{
+    GroupKey, GroupRecords, GroupValue, inherited_topics,
+};
 
 /// A new value for a key, or its removal.
 pub(super) type Change = (GroupKey, Option<GroupValue>);

@@ -4,13 +4,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use crate::domain::desired::{Sight, sight};
+use crate::domain::topics::desired::{TopicIdentity, sight};
 use crate::domain::types::TopicId;
 use crate::kafka::cluster::{Cluster, ClusterError, TopicMetadata, Topics};
 
 /// True if `found` is the topic that is mirrored under the id `mirrored`.
 pub(super) fn is_same(mirrored: TopicId, found: &TopicMetadata) -> bool {
-    found.error.is_none() && sight(mirrored, Some(found.topic_id), 0) == Sight::Same
+    found.error.is_none() && sight(mirrored, Some(found.topic_id), 0) == TopicIdentity::Same
 }
 
 /// Returns those `mirrored` topics, given by name and both ids, that both clusters still have. Call this *after* reading data by topic

@@ -19,17 +19,17 @@ use tracing::debug;
 use super::acl_error::{AclError, at_destination};
 use super::context::MirrorContext;
 use super::jobs::RoundError;
-use crate::domain::acls::AclRule;
+use crate::domain::access::acls::AclRule;
 use crate::domain::error_chain::chain;
-use crate::domain::read_only::{is_probe, probe, probe_group};
+use crate::domain::topics::read_only::{is_probe, probe, probe_group};
 use crate::domain::types::BrokerId;
+use crate::host::random::random;
 use crate::kafka::acls::{
     create_acls, delete_acls, describe_acls_like, may_describe_group, no_super_user,
 };
 use crate::kafka::backoff::Backoff;
 use crate::kafka::cluster::Lane;
 use crate::kafka::connection::Connection;
-use crate::kafka::random::random;
 use crate::wire::error_code::ErrorCode;
 
 /// How long brokers may take to apply a created or removed ACL. Each broker learns of it separately.

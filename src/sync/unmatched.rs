@@ -5,11 +5,11 @@ use std::collections::VecDeque;
 use std::ops::Range;
 use std::time::Duration;
 
-use crate::domain::forecast::Count;
+use crate::domain::failover::forecast::Count;
 use crate::domain::types::{TopicId, TopicPartition};
 use crate::kafka::cluster::{Cluster, Lane};
-use crate::kafka::visible::{ReadError, ReadOptions, VisibleReader};
-use crate::kafka::words::differing_parts;
+use crate::kafka::reader::{ReadError, ReadOptions, VisibleReader};
+use crate::kafka::record_format::differing_parts;
 use crate::wire::records::Record;
 
 /// The time limit of each response.

@@ -5,7 +5,7 @@ use std::time::Duration;
 use super::trouble::Trouble;
 use crate::domain::types::{BrokerId, LeaderEpoch, TopicId, TopicPartition};
 use crate::kafka::cluster::{Cluster, Lane};
-use crate::kafka::visible::{ReadOptions, VisibleReader};
+use crate::kafka::reader::{ReadOptions, VisibleReader};
 use crate::wire::api::fetch::{FetchPartition, FetchRequest, FetchTopic, ReplicaState};
 use crate::wire::error_code::ErrorCode;
 

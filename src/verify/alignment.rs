@@ -6,16 +6,16 @@ use std::time::Duration;
 
 use super::compared::{Compared, may_be_compaction};
 use super::{BothTopics, VerifyOptions, read_ends};
-use crate::domain::align::{AlignFailure, Ends, FirstLook, Ownership, Shared, first_look};
 use crate::domain::append::is_of_truemirror;
 use crate::domain::error_chain::chain;
 use crate::domain::partition::Hidden;
+use crate::domain::records::align::{AlignFailure, Ends, FirstLook, Ownership, Shared, first_look};
 use crate::domain::types::{LeaderEpoch, ProducerId, TopicId, TopicPartition};
 use crate::kafka::admin::describe_configs;
 use crate::kafka::cluster::{Cluster, Lane, Side};
-use crate::kafka::offsets::{ListedOffset, OffsetKind, PartitionFault, list_offsets};
+use crate::kafka::offsets::{ListedOffset, OffsetKind, PartitionError, list_offsets};
+use crate::kafka::reader::{ReadError, ReadOptions, VisibleReader};
 use crate::kafka::tail::{proof_start, tail};
-use crate::kafka::visible::{ReadError, ReadOptions, VisibleReader};
 use crate::wire::empties::is_empty;
 
 /// The time limit for reading one batch.
@@ -40,7 +40,7 @@ pub(crate) struct Question {
     pub(crate) mirrored_before: bool,
     /// The records that both logs have from an earlier copy.
     pub(crate) shared: Shared,
-    /// See [`stopped_ends`](crate::domain::history::stopped_ends).
+    /// See [`stopped_ends`](crate::domain::failback::history::stopped_ends).
     pub(crate) stopped_ends: Option<Vec<(i32, i64)>>,
     /// True while the partition is stopped. The destination may then have control records in place of records of an open transaction.
     pub(crate) stops: bool,
@@ -412,7 +412,7 @@ impl Question {
         );
         let offset = |mut answers: Vec<(_, Result<ListedOffset, _>)>| {
             let found = answers.pop().map(|(_, found)| found);
-            found.unwrap_or(Err(PartitionFault::LeftOut))
+            found.unwrap_or(Err(PartitionError::LeftOut))
         };
         Ok((offset(one?)?.offset, offset(other?)?.offset))
     }

@@ -2,12 +2,12 @@
 
 use std::collections::VecDeque;
 
-use crate::domain::align::{AlignFailure, Shared};
 use crate::domain::partition::Hidden;
+use crate::domain::records::align::{AlignFailure, Shared};
 use crate::domain::types::{LeaderEpoch, ProducerId};
 use crate::kafka::comparer::Comparer;
-use crate::kafka::visible::VisibleBatch;
-use crate::kafka::words::describe;
+use crate::kafka::reader::VisibleBatch;
+use crate::kafka::record_format::describe;
 use crate::wire::records::Record;
 
 /// True if only one side has the record.

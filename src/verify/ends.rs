@@ -8,11 +8,11 @@ use tokio::time::{Instant, sleep};
 use super::VerifyOptions;
 use crate::domain::error_chain::chain;
 use crate::domain::types::{BrokerId, LeaderEpoch, TopicPartition};
+use crate::host::random::random;
 use crate::kafka::backoff::Backoff;
 use crate::kafka::cluster::{Cluster, Lane, Topics};
-use crate::kafka::offsets::{OffsetKind, PartitionFault, list_offsets};
-use crate::kafka::random::random;
-use crate::kafka::visible::may_pass;
+use crate::kafka::offsets::{OffsetKind, PartitionError, list_offsets};
+use crate::kafka::reader::may_pass;
 
 /// The ends of one log.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -131,8 +131,8 @@ async fn ask_leader(
                 }
                 (Ok(_), Err(fault)) => {
                     let passes = match &fault {
-                        PartitionFault::Refused { code, .. } => may_pass(*code),
-                        PartitionFault::LeftOut => true,
+                        PartitionError::Refused { code, .. } => may_pass(*code),
+                        PartitionError::LeftOut => true,
                     };
                     let words = fault.to_string();
                     *entry = Err(Refused { words, passes });

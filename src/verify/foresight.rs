@@ -4,11 +4,11 @@ use std::time::Duration;
 
 use super::alignment::{Alignment, Question, align};
 use super::{BothTopics, VerifyOptions, read_ends};
-use crate::domain::align::Shared;
 use crate::domain::append::producer_id;
-use crate::domain::history::stopped_ends;
-use crate::domain::recreate::OnDivergence;
-use crate::domain::state_log::{MirrorPartition, PartitionValue};
+use crate::domain::failback::history::stopped_ends;
+use crate::domain::failback::recreate::OnDivergence;
+use crate::domain::records::align::Shared;
+use crate::domain::state_topic::values::{MirrorPartition, PartitionValue};
 
 impl BothTopics<'_> {
     /// Compares a partition as its owner will. `state` is its recorded state, and `shared` has the history of all partitions of the topic.

@@ -29,8 +29,8 @@ pub use self::report::{Difference, LogRange, Outcome, PartitionReport, VerifyRep
 pub use self::sample::Sample;
 use self::sides::Sides;
 pub use self::surplus::{BothTopics, NoSurplus, Surplus};
-use crate::domain::align::Shared;
 use crate::domain::error_chain::chain;
+use crate::domain::records::align::Shared;
 use crate::domain::types::{TopicId, TopicPartition};
 use crate::kafka::admin::{AdminError, describe_configs};
 use crate::kafka::cluster::{Cluster, ClusterError, Lane, Metadata, TopicMetadata, Topics};

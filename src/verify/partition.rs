@@ -4,13 +4,13 @@ use super::ends::Ends;
 use super::pass::{Counted, MISSING, Pass, SURPLUS, Unread};
 use super::report::{Difference, LogRange, Outcome, PartitionReport};
 use super::sides::{Sides, ends_of};
-use crate::domain::align::Shared;
 use crate::domain::error_chain::chain;
+use crate::domain::records::align::Shared;
 use crate::kafka::cluster::Side;
 use crate::kafka::comparer::Comparer;
 use crate::kafka::cursor::Cursor;
-use crate::kafka::visible::ReadError;
-use crate::kafka::words::describe;
+use crate::kafka::reader::ReadError;
+use crate::kafka::record_format::describe;
 
 /// How often a comparison may begin again because retention has removed the first offsets.
 const RESTARTS: u32 = 5;

@@ -8,8 +8,8 @@ use super::sides::Sides;
 use crate::domain::types::ProducerId;
 use crate::kafka::cluster::Side;
 use crate::kafka::comparer::{Comparer, Mismatch};
-use crate::kafka::visible::{ReadError, VisibleReader};
-use crate::kafka::words::describe;
+use crate::kafka::reader::{ReadError, VisibleReader};
+use crate::kafka::record_format::describe;
 use crate::wire::records::Record;
 
 /// The reasons of a [`Difference`] if one side has no record.

@@ -6,7 +6,7 @@ use super::partition::Job;
 use super::report::{LogRange, Outcome, PartitionReport};
 use super::sides::{Sides, ends_of};
 use super::{Progress, VerifyOptions, compacted_topics};
-use crate::domain::align::Shared;
+use crate::domain::records::align::Shared;
 use crate::domain::types::{TopicId, TopicPartition};
 use crate::kafka::cluster::Cluster;
 

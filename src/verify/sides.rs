@@ -7,7 +7,7 @@ use super::report::LogRange;
 use super::{Progress, VerifyOptions};
 use crate::domain::types::{TopicId, TopicPartition};
 use crate::kafka::cluster::{Cluster, Lane, Side};
-use crate::kafka::visible::{ReadOptions, VisibleReader};
+use crate::kafka::reader::{ReadOptions, VisibleReader};
 
 /// Both logs of one partition, and how to read them.
 #[derive(Clone, Debug)]

@@ -10,13 +10,13 @@ use super::report::LogRange;
 use super::sides::{Sides, ends_of};
 use super::uncompared::Uncompared;
 use super::{Progress, VerifyOptions, add_compacted};
-use crate::domain::align::{COMPARED_OFFSETS, Shared};
 use crate::domain::error_chain::chain;
+use crate::domain::records::align::{COMPARED_OFFSETS, Shared};
 use crate::domain::types::{BrokerId, TopicId, TopicPartition};
 use crate::kafka::cluster::{Cluster, Side, Topics};
 use crate::kafka::cursor::Cursor;
+use crate::kafka::record_format::same;
 use crate::kafka::tail::proof_start;
-use crate::kafka::words::same;
 
 /// The end of a log that only the destination has.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

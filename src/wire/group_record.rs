@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use super::bounded::{DecodeError, Reader, Writer};
 use super::schema::{Field, Layout};
-use crate::domain::group_records::{Ends, GroupKey, GroupValue, OwnCommits};
+use crate::domain::state_topic::group_records::{Ends, GroupKey, GroupValue, OwnCommits};
 
 pub(super) const COMMITS: i16 = 9;
 pub(super) const INHERITED: i16 = 10;
@@ -134,8 +134,8 @@ pub(super) fn value(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::domain::group_records::commits_key;
-    use crate::domain::state_log::{StateKey, StateRecord, StateValue};
+    use crate::domain::state_topic::group_records::commits_key;
+    use crate::domain::state_topic::values::{StateKey, StateRecord, StateValue};
     use crate::wire::state_record::{decode, encode};
 
     #[test]

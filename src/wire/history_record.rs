@@ -1,7 +1,7 @@
 //! The history of a partition as fields of state records and of WriteMirrorStates. Must not decide what it means.
 
 use super::schema::wire_struct;
-use crate::domain::history::History;
+use crate::domain::failback::history::History;
 use crate::domain::types::{LeaderEpoch, TopicId};
 
 wire_struct! {

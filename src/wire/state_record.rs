@@ -11,10 +11,10 @@ use super::bounded::{DecodeError, EncodeError, Reader, Writer};
 use super::group_record::{self, COMMITS, CONFIGS, INHERITED};
 use super::history_record::{HistoryFields, PartitionHistoryFields};
 use super::schema::{Field, Layout, wire_struct};
-use crate::domain::acls::{AclRule, Operation, PatternType, Permission, ResourceType};
-use crate::domain::state::{DesiredState, PartitionState};
-use crate::domain::state_log::{
-    Addition, CoordinatorValue, CopiedAclValue, Divergence, Doubts, LastMirrorEpochsValue,
+use crate::domain::access::acls::{AclRule, Operation, PatternType, Permission, ResourceType};
+use crate::domain::state_topic::state::{DesiredState, PartitionState};
+use crate::domain::state_topic::values::{
+    Addition, CoordinatorValue, CopiedAclValue, DataLoss, Divergence, LastMirrorEpochsValue,
     MirrorPartition, MirrorValue, PartitionValue, StateKey, StateRecord, StateValue,
     StoppedTopicValue, TopicValue,
 };
@@ -619,8 +619,8 @@ pub fn divergence(topic_id: TopicId, offset: i64) -> Option<Divergence> {
 }
 
 /// The doubts about a copy, from their three fields in records and messages.
-pub fn doubts(gap_from: i64, gap_end: i64, uncertain_from: i64) -> Doubts {
-    Doubts {
+pub fn doubts(gap_from: i64, gap_end: i64, uncertain_from: i64) -> DataLoss {
+    DataLoss {
         gap: (gap_from >= 0 && gap_end > gap_from).then_some((gap_from, gap_end)),
         uncertain_from: (uncertain_from >= 0).then_some(uncertain_from),
     }
@@ -631,8 +631,8 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::domain::acls::tests::rule;
-    use crate::domain::history::History;
+    use crate::domain::access::acls::tests::rule;
+    use crate::domain::failback::history::History;
 
     fn key(index: i32) -> MirrorPartition {
         MirrorPartition {

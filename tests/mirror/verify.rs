@@ -15,8 +15,8 @@ use crate::support::{HANG, poll_until};
 use serde_json::Value;
 use truemirror::domain::types::{TopicId, TopicPartition};
 use truemirror::kafka::cluster::{Cluster, ClusterOptions, Lane, Side, Topics};
+use truemirror::kafka::reader::{ReadError, ReadOptions, VisibleBatch, VisibleReader};
 use truemirror::kafka::tail::tail;
-use truemirror::kafka::visible::{ReadError, ReadOptions, VisibleBatch, VisibleReader};
 
 struct Ran {
     code: i32,

@@ -10,9 +10,9 @@ use super::permissions::{DESCRIBE, READ, lacks, missing};
 use super::report::{CheckReport, some};
 use crate::cli::survey::Reached;
 use crate::config::Mirror;
-use crate::domain::desired::Values;
 use crate::domain::error_chain::chain;
 use crate::domain::groups::{GroupKind, group_kind};
+use crate::domain::topics::desired::Values;
 use crate::kafka::admin::{Refusal, describe_groups};
 use crate::kafka::group_configs::{
     GroupConfigs, denied_to_alter, find_group_configs, read_group_configs,

@@ -7,9 +7,9 @@ use super::permissions::{ALTER, lacks};
 use super::report::{CheckReport, some};
 use crate::cli::survey::Reached;
 use crate::config::Mirror;
-use crate::domain::acls::AclRule;
-use crate::domain::desired::may_be_mirrored;
-use crate::domain::read_only::{ReadOnlyPolicy, probe_group, topic_of};
+use crate::domain::access::acls::AclRule;
+use crate::domain::topics::desired::may_be_mirrored;
+use crate::domain::topics::read_only::{ReadOnlyPolicy, probe_group, topic_of};
 use crate::kafka::acls::no_super_user;
 use crate::kafka::cluster::Side;
 

@@ -6,8 +6,8 @@ use super::permissions::{CREATE, READ, WRITE, allowed, missing};
 use super::report::{CheckReport, some};
 use crate::cli::survey::Pair;
 use crate::cli::survey::topics::MirrorTopics;
-use crate::domain::recreate::OnDivergence;
-use crate::domain::rescue::{rescue_prefix, rescue_topic};
+use crate::domain::failback::recreate::OnDivergence;
+use crate::domain::topics::rescue::{rescue_prefix, rescue_topic};
 use crate::kafka::connection::Connection;
 use crate::removal::may_create;
 

@@ -14,8 +14,8 @@ use crate::cli::survey::topics::{MirrorTopics, Topic, TopicPlan, count};
 use crate::cli::survey::{Obstacle, Pair, Reached};
 use crate::cli::tools::Tools;
 use crate::config::{Mirror, NamePatterns};
-use crate::domain::desired::{Step, may_be_mirrored, next_step};
 use crate::domain::error_chain::chain;
+use crate::domain::topics::desired::{Step, may_be_mirrored, next_step};
 use crate::kafka::cluster::{Lane, Metadata, TopicMetadata};
 
 /// Checks every topic that the mirror's filter matches.

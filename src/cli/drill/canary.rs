@@ -10,14 +10,14 @@ use tokio::time::{Instant, sleep, timeout};
 
 use crate::domain::append::{AppendConfig, Comparison, producer_id};
 use crate::domain::error_chain::chain;
-use crate::domain::read_only::rule;
+use crate::domain::topics::read_only::rule;
 use crate::domain::types::{TopicId, TopicPartition};
 use crate::kafka::acls::{delete_acls, describe_acls_like};
 use crate::kafka::admin::{AdminError, NewTopic, create_topic, delete_topic};
 use crate::kafka::append::{Appended, LogAppender, Standing};
 use crate::kafka::cluster::{Cluster, Lane, Topics};
 use crate::kafka::group_offsets::{Committed, commit_offsets, coordinators, fetch_offsets, logs};
-use crate::kafka::visible::{ReadOptions, VisibleReader};
+use crate::kafka::reader::{ReadOptions, VisibleReader};
 use crate::wire::error_code::ErrorCode;
 use crate::wire::records::Record;
 

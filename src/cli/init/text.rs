@@ -7,7 +7,7 @@ use super::security::Keys;
 use crate::cli::quoting::value;
 use crate::config::NamePatterns;
 use crate::domain::address::Address;
-use crate::domain::desired::may_be_mirrored;
+use crate::domain::topics::desired::may_be_mirrored;
 use crate::kafka::cluster::{Metadata, TopicMetadata};
 
 /// The most names in one comment.

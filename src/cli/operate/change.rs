@@ -10,7 +10,7 @@ use super::show::unanswered;
 use super::topics::{Resolved, resolve};
 use super::words::refusal;
 use crate::cli::selection::Selection;
-use crate::domain::state::{DesiredState, PartitionState};
+use crate::domain::state_topic::state::{DesiredState, PartitionState};
 use crate::host;
 use crate::wire::error_code::ErrorCode;
 use crate::wire::mirror_rpc::{
@@ -355,7 +355,9 @@ pub(super) fn say(to: &mut impl Write, line: &str) -> Result<(), OperateError> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::domain::state::PartitionState::{Failed, Mirroring, Paused, Stopped, Unknown};
+    use crate::domain::state_topic::state::PartitionState::{
+        Failed, Mirroring, Paused, Stopped, Unknown,
+    };
     use crate::wire::mirror_rpc::DescribedMirrorPartition;
 
     #[test]

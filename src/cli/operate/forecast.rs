@@ -11,8 +11,8 @@ use super::members::{Gathered, find, gather, merge, refused};
 use super::server::{OperateError, Server, ServerArgs, duration};
 use super::show::{restored, state_of, table, time};
 use crate::cli::selection::Selection;
-use crate::domain::forecast::{Count, StopTime};
-use crate::domain::state::PartitionState;
+use crate::domain::failover::forecast::{Count, StopTime};
+use crate::domain::state_topic::state::PartitionState;
 use crate::wire::mirror_rpc::{
     DescribeClusterMirrorsRequest, DescribedMirror, DescribedMirrorPartition, DescribedMirrorTopic,
     ForecastPartition, MirrorForecast,

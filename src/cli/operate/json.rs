@@ -9,7 +9,7 @@ use super::list::Summary;
 use super::removals::is_known;
 use super::show::{Row, time, wanted};
 use super::words::refusal;
-use crate::domain::verification::fraction;
+use crate::domain::records::verification::fraction;
 use crate::wire::mirror_rpc::{
     DescribedMirrorJob, MirrorRemovals, MirrorTopicResult, TopicRemoval,
 };

@@ -3,7 +3,7 @@
 use std::fmt::Write;
 
 use super::show::{state_of, table};
-use crate::domain::state::PartitionState;
+use crate::domain::state_topic::state::PartitionState;
 use crate::wire::mirror_rpc::{DescribedMirror, DescribedMirrorTopic, ListedMirror};
 
 /// If the partitions of a topic have several states, the topic counts under the first of these.

@@ -8,7 +8,7 @@ use indicatif::HumanCount;
 
 use super::members::{Gathered, Silent};
 use super::words::{of_state, refusal};
-use crate::domain::state::PartitionState;
+use crate::domain::state_topic::state::PartitionState;
 use crate::domain::status::with_command;
 use crate::wire::mirror_rpc::{DescribedMirror, DescribedMirrorPartition, DescribedMirrorTopic};
 

@@ -7,7 +7,7 @@ use super::change::{Change, Order, confirm, say};
 use super::forecast::{self, halted};
 use super::server::OperateError;
 use crate::cli::selection::Selection;
-use crate::domain::forecast::Count;
+use crate::domain::failover::forecast::Count;
 use crate::host;
 
 impl Order<'_> {

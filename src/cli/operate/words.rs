@@ -1,6 +1,6 @@
 //! Errors and states in words for people. Must not decide anything.
 
-use crate::domain::state::PartitionState;
+use crate::domain::state_topic::state::PartitionState;
 use crate::wire::error_code::ErrorCode;
 
 /// An error of a mirror call: name, number, and the server's message or ours.

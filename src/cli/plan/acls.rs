@@ -1,8 +1,8 @@
-//! The ACLs that `run` would create and remove. Must not choose them: `domain::acls` does.
+//! The ACLs that `run` would create and remove. Must not choose them: `domain::access::acls` does.
 
 use super::rows::{Action, Row};
 use crate::cli::survey::Pair;
-use crate::domain::acls::{AclChanges, AclRule};
+use crate::domain::access::acls::{AclChanges, AclRule};
 
 const WHAT: &str = "acl";
 

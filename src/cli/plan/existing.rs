@@ -8,8 +8,8 @@ use super::rows::{Action, Row};
 use crate::cli::survey::topics::{MirrorTopics, TopicPlan, count};
 use crate::cli::survey::{self, Pair};
 use crate::coordinator::Earlier;
-use crate::domain::state::PartitionState;
-use crate::domain::state_log::MirrorPartition;
+use crate::domain::state_topic::state::PartitionState;
+use crate::domain::state_topic::values::MirrorPartition;
 use crate::removal::{Preview, Removal, Settings, Subject, Unknown};
 use crate::takeover::Takeover;
 

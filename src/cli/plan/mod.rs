@@ -27,7 +27,7 @@ use super::survey::topics::look;
 use super::survey::{self, Pair, reach};
 use crate::config::Config;
 use crate::coordinator::ReadModel;
-use crate::domain::desired::another_source;
+use crate::domain::topics::desired::another_source;
 use crate::kafka::cluster::Side;
 
 /// Arguments of `plan`.

@@ -1,8 +1,8 @@
-//! The client quotas that `run` would set. Must not choose them: `domain::quotas` does.
+//! The client quotas that `run` would set. Must not choose them: `domain::access::quotas` does.
 
 use super::rows::{Action, Row};
 use crate::cli::survey::Pair;
-use crate::domain::quotas::{QuotaChange, quota_changes};
+use crate::domain::access::quotas::{QuotaChange, quota_changes};
 
 const WHAT: &str = "client quota";
 

@@ -8,9 +8,9 @@ use super::rows::{Action, Row};
 use crate::cli::survey::topics::MirrorTopics;
 use crate::cli::survey::{Obstacle, Pair};
 use crate::cli::tools::Tools;
-use crate::domain::acls::AclRule;
-use crate::domain::read_only::{ReadOnlyPolicy, Wish, probe_group, rule, topic_of, wish};
-use crate::domain::state_log::TopicValue;
+use crate::domain::access::acls::AclRule;
+use crate::domain::state_topic::values::TopicValue;
+use crate::domain::topics::read_only::{ReadOnlyPolicy, Wish, probe_group, rule, topic_of, wish};
 use crate::kafka::acls::no_super_user;
 
 const WHAT: &str = "read-only acl";
@@ -129,7 +129,7 @@ fn new_row(mirror: &str, topic: &Arc<str>, there: &BTreeSet<AclRule>, tools: &To
 mod tests {
     use super::*;
     use crate::config::Security;
-    use crate::domain::acls::tests::rule as allow_read;
+    use crate::domain::access::acls::tests::rule as allow_read;
     use crate::domain::address::Address;
 
     const COMMAND: &str = "kafka-acls.sh --bootstrap-server b:9092 --remove --force --deny-principal 'User:*' --operation Write --topic t";

@@ -1,4 +1,4 @@
-//! The rows of topics that `run` would create, widen and hold, with their configs. Must not make these decisions: `domain::desired` does.
+//! The rows of topics that `run` would create, widen and hold, with their configs. Must not make these decisions: `domain::topics::desired` does.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -6,11 +6,11 @@ use std::sync::Arc;
 use super::rows::{Action, Row};
 use crate::cli::survey::Pair;
 use crate::cli::survey::topics::{MirrorTopics, Topic, TopicPlan};
-use crate::domain::desired::{
+use crate::domain::state_topic::state::DesiredState;
+use crate::domain::topics::configs::{Own, differences, to_be_held};
+use crate::domain::topics::desired::{
     HeldRule, SourceConfigs, Step, Values, held_configs, is_copied, next_step, restored_configs,
 };
-use crate::domain::state::DesiredState;
-use crate::domain::topic_configs::{Own, differences, to_be_held};
 
 /// True if any topic is not stopped.
 pub(super) fn any_goes_on(topics: &MirrorTopics) -> bool {
@@ -185,7 +185,7 @@ fn holds(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::domain::desired::{Policy, creation};
+    use crate::domain::topics::desired::{Policy, creation};
     use crate::kafka::admin::Creatable;
 
     fn values(pairs: &[(&str, &str)]) -> Values {

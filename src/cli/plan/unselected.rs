@@ -3,7 +3,7 @@
 use super::rows::{Action, Row};
 use crate::cli::survey::Pair;
 use crate::config::OnUnselected;
-use crate::domain::state::DesiredState;
+use crate::domain::state_topic::state::DesiredState;
 
 /// A row for each of these topics.
 pub(in crate::cli) fn rows(pair: &Pair<'_>) -> Vec<Row> {

@@ -10,7 +10,7 @@ use super::{Obstacle, Reached};
 use crate::config;
 use crate::coordinator::{ReadModel, read_elsewhere};
 use crate::domain::error_chain::chain;
-use crate::domain::state_log::{new_configs, new_replicas, unfit_configs};
+use crate::domain::state_topic::values::{new_configs, new_replicas, unfit_configs};
 use crate::kafka::admin::{Configs, NewTopic, create_topic, describe_configs};
 use crate::kafka::cluster::{Cluster, Metadata};
 use crate::wire::error_code::ErrorCode;

@@ -1,4 +1,4 @@
-//! The topics of a mirror on both clusters, and what `run` would do with them. Must not decide: `domain::desired` does. Must not create a
+//! The topics of a mirror on both clusters, and what `run` would do with them. Must not decide: `domain::topics::desired` does. Must not create a
 //! topic: a creation is only validated.
 
 use std::collections::BTreeMap;
@@ -9,12 +9,12 @@ use futures::stream;
 
 use super::{Obstacle, POLICY, Pair, Reached, state};
 use crate::coordinator::Upstream;
-use crate::domain::desired::{
+use crate::domain::error_chain::chain;
+use crate::domain::state_topic::state::DesiredState;
+use crate::domain::topics::desired::{
     Creation, Policy, SourceConfigs, Step, Wanted, belongs_to_its_owner, creation, may_be_mirrored,
     next_step, refused_for,
 };
-use crate::domain::error_chain::chain;
-use crate::domain::state::DesiredState;
 use crate::kafka::admin::{
     AdminError, Configs, Creatable, NewTopic, creatable_topic, describe_configs, topic_configs,
 };

@@ -103,7 +103,7 @@ pub struct EndRead {
 
 /// The outcome of a Produce request for one partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Answer {
+pub enum Response {
     /// The broker reports success.
     Appended {
         /// The offset of the first record, as the broker reports it.
@@ -121,7 +121,7 @@ pub enum Answer {
 
 /// The outcome of a filler request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum FillAnswer {
+pub enum FillResponse {
     /// Error code 0.
     Written,
     /// Any error code. It does not say whether fillers were applied.

@@ -9,7 +9,7 @@
 use std::time::Duration;
 
 use super::{
-    AppendFailure, AppendMachine, Effect, EndRead, FillAnswer, Phase, ProducerEpoch, ResumeCause,
+    AppendFailure, AppendMachine, Effect, EndRead, FillResponse, Phase, ProducerEpoch, ResumeCause,
     Sequence,
 };
 
@@ -68,7 +68,7 @@ impl AppendMachine {
     }
 
     /// The answer to [`Effect::SendFillers`].
-    pub fn filled(&mut self, answer: FillAnswer) -> Effect {
+    pub fn filled(&mut self, answer: FillResponse) -> Effect {
         let Phase::Filling {
             hole_end,
             step: FillStep::Sent { fence },
@@ -78,7 +78,7 @@ impl AppendMachine {
             return Effect::None;
         };
         match answer {
-            FillAnswer::Written => {
+            FillResponse::Written => {
                 let sent = if fence {
                     1
                 } else {
@@ -95,11 +95,11 @@ impl AppendMachine {
                 };
                 Effect::ReadEnd
             }
-            FillAnswer::Denied(code) => self.fail(AppendFailure::FillDenied {
+            FillResponse::Denied(code) => self.fail(AppendFailure::FillDenied {
                 offset: self.cursor,
                 code,
             }),
-            FillAnswer::Error(_) | FillAnswer::Lost => {
+            FillResponse::Error(_) | FillResponse::Lost => {
                 self.left_behind = true;
                 self.doubt_fill()
             }

@@ -49,8 +49,8 @@ use std::time::Duration;
 
 use self::filling::FillStep;
 pub use exchange::{
-    Answer, AppendConfig, AppendFailure, Comparison, DRAIN, Effect, EndRead, FillAnswer,
-    PRODUCER_EXPIRATION, ProducerEntry, ResumeCause, Send, Span,
+    AppendConfig, AppendFailure, Comparison, DRAIN, Effect, EndRead, FillResponse,
+    PRODUCER_EXPIRATION, ProducerEntry, Response, ResumeCause, Send, Span,
 };
 pub use producer::{is_of_truemirror, producer_id};
 
@@ -291,7 +291,7 @@ impl AppendMachine {
     }
 
     /// The answer to the batch that began at `first_offset`.
-    pub fn answered(&mut self, first_offset: i64, answer: Answer) -> Effect {
+    pub fn answered(&mut self, first_offset: i64, answer: Response) -> Effect {
         let Some(at) = self
             .in_flight
             .iter()
@@ -300,14 +300,14 @@ impl AppendMachine {
             return Effect::None;
         };
         match answer {
-            Answer::Appended {
+            Response::Appended {
                 base_offset,
                 repeated: false,
             } if base_offset != first_offset => self.fail(AppendFailure::ForeignWriter {
                 expected: first_offset,
                 found: base_offset,
             }),
-            Answer::Appended {
+            Response::Appended {
                 repeated: false, ..
             } => {
                 if let Some(sent) = self.in_flight.get_mut(at) {
@@ -315,9 +315,9 @@ impl AppendMachine {
                 }
                 self.acknowledge()
             }
-            Answer::Appended { repeated: true, .. } => self.doubt(at, ResumeCause::Repeated),
-            Answer::Transient(code) => self.doubt(at, ResumeCause::Transient(code)),
-            Answer::Refused(code) => {
+            Response::Appended { repeated: true, .. } => self.doubt(at, ResumeCause::Repeated),
+            Response::Transient(code) => self.doubt(at, ResumeCause::Transient(code)),
+            Response::Refused(code) => {
                 let span = self.in_flight.get(at).map(|sent| sent.span);
                 if let Some(joined) = span.filter(|span| span.batches > 1) {
                     self.single_below = self.single_below.max(joined.end_offset);
@@ -329,7 +329,7 @@ impl AppendMachine {
                 }
                 self.doubt(at, ResumeCause::Transient(code))
             }
-            Answer::Lost => {
+            Response::Lost => {
                 self.left_behind = true;
                 self.doubt(at, ResumeCause::Lost)
             }
@@ -612,3 +612,7 @@ impl AppendMachine {
 
 #[cfg(test)]
 mod model;
+
+renamed!(FillAnswer = FillResponse);
+
+renamed!(Answer = Response);

@@ -12,7 +12,7 @@ use std::collections::{HashMap, VecDeque};
 use std::time::Duration;
 
 use super::*;
-use crate::domain::dice::Dice;
+use crate::domain::rng::Rng;
 
 const OURS: ProducerId = ProducerId(1 << 62);
 const FOREIGN: ProducerId = ProducerId(-1);
@@ -73,14 +73,14 @@ enum Request {
     /// Applied; the answer waits for the high watermark.
     Replicating {
         until: i64,
-        answer: Response,
+        answer: PendingResponse,
     },
 }
 
 #[derive(Clone, Debug)]
-enum Response {
-    Produce(i64, Answer),
-    Fillers(FillAnswer),
+enum PendingResponse {
+    Produce(i64, Response),
+    Fillers(FillResponse),
 }
 
 #[derive(Debug, Default)]
@@ -88,7 +88,7 @@ struct Connection {
     /// The writer that still listens.
     owner: Option<usize>,
     requests: VecDeque<Request>,
-    responses: VecDeque<Response>,
+    responses: VecDeque<PendingResponse>,
 }
 
 #[derive(Debug)]
@@ -101,7 +101,7 @@ struct Writer {
 
 /// The faults that a schedule may have.
 #[derive(Clone, Copy, Debug)]
-struct Weather {
+struct Faults {
     holes: bool,
     writers: usize,
     /// Some records are old, and the source may be silent for a day: the broker forgets producers.
@@ -117,8 +117,8 @@ struct Weather {
 }
 
 struct World {
-    dice: Dice,
-    weather: Weather,
+    rng: Rng,
+    faults: Faults,
     /// `true` where the source has a record.
     source: Vec<bool>,
     /// Ends of the source's batches and holes, and the times of their records.
@@ -139,21 +139,21 @@ struct World {
 }
 
 impl World {
-    fn new(seed: u64, weather: Weather) -> Self {
-        let mut dice = Dice(seed.wrapping_mul(0x9E37_79B9_7F4A_7C15) | 1);
+    fn new(seed: u64, faults: Faults) -> Self {
+        let mut rng = Rng(seed.wrapping_mul(0x9E37_79B9_7F4A_7C15) | 1);
         let (mut source, mut cuts) = (Vec::new(), Vec::new());
-        for _ in 0..dice.roll(14) + 3 {
-            let record = !(weather.holes && dice.chance(35));
-            let len = dice.roll(if record { 6 } else { 4 }) + 1;
+        for _ in 0..rng.below(14) + 3 {
+            let record = !(faults.holes && rng.chance(35));
+            let len = rng.below(if record { 6 } else { 4 }) + 1;
             source.extend(std::iter::repeat_n(record, len as usize));
-            let is_old = weather.old_records && dice.chance(50);
+            let is_old = faults.old_records && rng.chance(50);
             let age = if is_old { DAY_MS } else { 1000 };
             cuts.push((source.len() as i64, NOW - age));
         }
-        let poison = weather.poison.then(|| dice.index(source.len()) as i64);
+        let poison = faults.poison.then(|| rng.index(source.len()) as i64);
         let mut world = Self {
-            dice,
-            weather,
+            rng,
+            faults,
             source,
             cuts,
             now: NOW,
@@ -168,7 +168,7 @@ impl World {
             grown: false,
             differed: false,
         };
-        for index in 0..weather.writers {
+        for index in 0..faults.writers {
             let writer = world.born(index);
             world.writers.push(writer);
         }
@@ -177,7 +177,7 @@ impl World {
 
     fn born(&mut self, index: usize) -> Writer {
         let mut machine = AppendMachine::new(AppendConfig {
-            max_in_flight: 1 + self.dice.index(5),
+            max_in_flight: 1 + self.rng.index(5),
             producer_expiration: Duration::from_millis(DAY_MS as u64),
             max_batch_bytes: 1000,
             ..AppendConfig::new(OURS)
@@ -284,7 +284,7 @@ impl World {
     }
 
     /// `UnifiedLog.append` for a client's batch, `ProducerAppendInfo.checkSequence` and the duplicate window included.
-    fn produce(&mut self, span: Span, send: Send) -> Answer {
+    fn produce(&mut self, span: Span, send: Send) -> Response {
         let (first, count) = (send.base_sequence.0, span.count());
         let last = send.base_sequence.plus(count - 1).0;
         let epoch = send.producer_epoch.0;
@@ -292,10 +292,10 @@ impl World {
             .poison
             .is_some_and(|at| span.first_offset <= at && at < span.end_offset)
         {
-            return Answer::Refused(87);
+            return Response::Refused(87);
         }
-        if self.dice.chance(4) {
-            return Answer::Transient(19);
+        if self.rng.chance(4) {
+            return Response::Transient(19);
         }
         if let Some(entry) = self.producers.get(&OURS) {
             if entry.epoch == epoch
@@ -304,13 +304,13 @@ impl World {
                     .iter()
                     .find(|(f, l, _)| (*f, *l) == (first, last))
             {
-                return Answer::Appended {
+                return Response::Appended {
                     base_offset: old.2,
                     repeated: true,
                 };
             }
             if epoch < entry.epoch {
-                return Answer::Transient(47);
+                return Response::Transient(47);
             }
             let follows = match entry.last {
                 _ if epoch > entry.epoch => first == 0,
@@ -318,7 +318,7 @@ impl World {
                 Some(last) => first == Sequence(last).plus(1).0,
             };
             if !follows {
-                return Answer::Transient(45);
+                return Response::Transient(45);
             }
         }
         let content = (span.first_offset..span.end_offset)
@@ -326,7 +326,7 @@ impl World {
             .collect();
         let sequences = Some((first, last));
         let base_offset = self.push(content, OURS, epoch, sequences, span.max_timestamp);
-        Answer::Appended {
+        Response::Appended {
             base_offset,
             repeated: false,
         }
@@ -339,8 +339,8 @@ impl World {
         match request {
             Request::Produce { span, send } => {
                 let answer = self.produce(span, send);
-                let response = Response::Produce(span.first_offset, answer);
-                if send.acks_all && matches!(answer, Answer::Appended { .. }) {
+                let response = PendingResponse::Produce(span.first_offset, answer);
+                if send.acks_all && matches!(answer, Response::Appended { .. }) {
                     let until = self.end();
                     self.connections[at]
                         .requests
@@ -360,7 +360,7 @@ impl World {
             } => {
                 // One marker at a time: other connections get in between.
                 let entry_epoch = self.producers.get(&OURS).map_or(-1, |entry| entry.epoch);
-                let refused = refused || epoch < entry_epoch || self.dice.chance(2);
+                let refused = refused || epoch < entry_epoch || self.rng.chance(2);
                 if !refused {
                     self.push(vec![Content::Filler], OURS, epoch, None, self.now);
                 }
@@ -374,13 +374,13 @@ impl World {
                     return;
                 }
                 // One result for all: a refusal may be hidden behind a success, but not where there was one only.
-                let answer = if refused && (single || self.dice.chance(50)) {
-                    FillAnswer::Error(47)
+                let answer = if refused && (single || self.rng.chance(50)) {
+                    FillResponse::Error(47)
                 } else {
-                    FillAnswer::Written
+                    FillResponse::Written
                 };
                 let until = if refused { 0 } else { self.end() };
-                let answer = Response::Fillers(answer);
+                let answer = PendingResponse::Fillers(answer);
                 self.connections[at]
                     .requests
                     .push_front(Request::Replicating { until, answer });
@@ -389,12 +389,14 @@ impl World {
                 self.connections[at].responses.push_back(answer);
             }
             Request::Replicating { until, answer } => {
-                if self.dice.chance(10) {
+                if self.rng.chance(10) {
                     let answer = match answer {
-                        Response::Produce(offset, _) => {
-                            Response::Produce(offset, Answer::Transient(7))
+                        PendingResponse::Produce(offset, _) => {
+                            PendingResponse::Produce(offset, Response::Transient(7))
                         }
-                        Response::Fillers(_) => Response::Fillers(FillAnswer::Error(7)),
+                        PendingResponse::Fillers(_) => {
+                            PendingResponse::Fillers(FillResponse::Error(7))
+                        }
                     };
                     self.connections[at].responses.push_back(answer);
                 } else {
@@ -414,7 +416,7 @@ impl World {
             .filter(|end| *end > self.high_watermark)
             .collect();
         if !ends.is_empty() {
-            self.high_watermark = ends[self.dice.index(ends.len())];
+            self.high_watermark = ends[self.rng.index(ends.len())];
         }
     }
 
@@ -424,7 +426,7 @@ impl World {
         let kept: Vec<usize> = (0..=self.log.len())
             .filter(|n| n.checked_sub(1).map_or(0, |last| self.log[last].end()) >= floor)
             .collect();
-        let keep = kept[self.dice.index(kept.len())];
+        let keep = kept[self.rng.index(kept.len())];
         self.log.truncate(keep);
         self.producers.clear();
         for batch in &self.log {
@@ -432,14 +434,14 @@ impl World {
                 Self::remember(&mut self.producers, batch);
             }
         }
-        if self.weather.returning_leaders && self.dice.chance(70) {
+        if self.faults.returning_leaders && self.rng.chance(70) {
             return self.refuse_replicating();
         }
         for at in 0..self.connections.len() {
             self.connections[at]
                 .requests
                 .retain(|r| !matches!(r, Request::Replicating { .. }));
-            self.lose_connection(at, self.weather.late_after_election);
+            self.lose_connection(at, self.faults.late_after_election);
         }
     }
 
@@ -453,8 +455,8 @@ impl World {
             if let Request::Replicating { until, answer } = request {
                 *until = 0;
                 match answer {
-                    Response::Produce(_, answer) => *answer = Answer::Transient(6),
-                    Response::Fillers(answer) => *answer = FillAnswer::Error(6),
+                    PendingResponse::Produce(_, answer) => *answer = Response::Transient(6),
+                    PendingResponse::Fillers(answer) => *answer = FillResponse::Error(6),
                 }
             }
         }
@@ -466,7 +468,7 @@ impl World {
             .connections
             .iter()
             .all(|one| one.requests.is_empty() && one.responses.is_empty());
-        if idle && self.dice.chance(50) {
+        if idle && self.rng.chance(50) {
             self.now += DAY_MS;
         }
         let now = self.now;
@@ -479,9 +481,9 @@ impl World {
     /// The owner hears "lost" for all that is out; what the broker has not handled yet may still come.
     fn lose_connection(&mut self, at: usize, late: bool) {
         self.connections[at].responses.clear();
-        if !(late && self.dice.chance(60)) {
+        if !(late && self.rng.chance(60)) {
             let kept = if late {
-                self.dice.index(self.connections[at].requests.len() + 1)
+                self.rng.index(self.connections[at].requests.len() + 1)
             } else {
                 0
             };
@@ -500,10 +502,10 @@ impl World {
         for first_offset in out {
             let effect = self.writers[owner]
                 .machine
-                .answered(first_offset, Answer::Lost);
+                .answered(first_offset, Response::Lost);
             self.take_effect(owner, effect);
         }
-        let effect = self.writers[owner].machine.filled(FillAnswer::Lost);
+        let effect = self.writers[owner].machine.filled(FillResponse::Lost);
         self.take_effect(owner, effect);
         let effect = self.writers[owner].machine.leader_moved();
         self.take_effect(owner, effect);
@@ -513,7 +515,7 @@ impl World {
         let at = self.writers[writer].connection;
         self.connections[at].owner = None;
         self.connections[at].responses.clear();
-        if !self.weather.late {
+        if !self.faults.late {
             self.connections[at].requests.clear();
         }
         let failed = self.writers[writer].failed.take();
@@ -541,7 +543,7 @@ impl World {
     /// Carries out what the machine asked for.
     fn carry_out(&mut self, writer: usize) {
         let todo = std::mem::replace(&mut self.writers[writer].todo, Effect::None);
-        let hiccup = self.dice.chance(3);
+        let hiccup = self.rng.chance(3);
         let machine = &mut self.writers[writer].machine;
         let effect = match todo {
             Effect::ReadProducer | Effect::ReadEnd if hiccup => machine.read_failed(),
@@ -607,12 +609,12 @@ impl World {
             .find(|(cut, _)| *cut > cursor)
             .expect("a cut behind every offset");
         if self.expected(cursor) == Some(Content::Filler) {
-            let fences = self.dice.chance(10);
+            let fences = self.rng.chance(10);
             let machine = &mut self.writers[writer].machine;
             let effect = if fences {
                 machine.fence()
             } else {
-                machine.fill(end, self.dice.chance(30))
+                machine.fill(end, self.rng.chance(30))
             };
             return self.take_effect(writer, effect);
         }
@@ -623,8 +625,8 @@ impl World {
             size_bytes: 100,
             batches: 1,
         };
-        if self.dice.chance(20) {
-            span.end_offset = cursor + 1 + self.dice.roll((end - cursor) as u64) as i64;
+        if self.rng.chance(20) {
+            span.end_offset = cursor + 1 + self.rng.below((end - cursor) as u64) as i64;
         } else if self.writers[writer].machine.may_join() {
             self.join(&mut span);
         }
@@ -635,7 +637,7 @@ impl World {
         // The driver does not always know that a hole follows.
         let ends_at_hole = self.expected(span.end_offset) == Some(Content::Filler);
         let machine = &mut self.writers[writer].machine;
-        let appended = match ends_at_hole && self.dice.chance(50) {
+        let appended = match ends_at_hole && self.rng.chance(50) {
             true => machine.append_replicated(&span, now),
             false => machine.append(&span, now),
         };
@@ -652,7 +654,7 @@ impl World {
 
     /// Joins some of the batches behind `span` with it, up to the next hole.
     fn join(&mut self, span: &mut Span) {
-        while span.batches < 10 && self.dice.chance(60) {
+        while span.batches < 10 && self.rng.chance(60) {
             let Some(Content::Record(_)) = self.expected(span.end_offset) else {
                 return;
             };
@@ -671,18 +673,18 @@ impl World {
             return;
         };
         let effect = match response {
-            Response::Produce(first_offset, answer) => {
+            PendingResponse::Produce(first_offset, answer) => {
                 self.writers[writer].machine.answered(first_offset, answer)
             }
-            Response::Fillers(answer) => self.writers[writer].machine.filled(answer),
+            PendingResponse::Fillers(answer) => self.writers[writer].machine.filled(answer),
         };
         self.take_effect(writer, effect);
     }
 
     fn step(&mut self, faults: bool) {
-        let writer = self.dice.index(self.writers.len());
-        let connection = self.dice.index(self.connections.len());
-        match self.dice.roll(100) {
+        let writer = self.rng.index(self.writers.len());
+        let connection = self.rng.index(self.connections.len());
+        match self.rng.below(100) {
             0..=24 => self.carry_out(writer),
             25..=49 => self.offer(writer),
             50..=64 => self.handle_request(connection),
@@ -691,19 +693,17 @@ impl World {
             90..=92 => self.replicate(),
             93 => {
                 // A partition that is paused or moves in the middle of a hole.
-                if self.dice.chance(20) {
+                if self.rng.chance(20) {
                     self.writers[writer].machine.end_fill();
                 } else {
                     self.replicate();
                 }
             }
-            94 if faults => {
-                self.lose_connection(self.writers[writer].connection, self.weather.late)
-            }
+            94 if faults => self.lose_connection(self.writers[writer].connection, self.faults.late),
             95 if faults => self.kill(writer),
             96 if faults => self.election(),
-            97 if faults && self.weather.old_records => self.forget_producers(),
-            98 if faults && self.weather.foreign && self.foreign_at.is_none() => {
+            97 if faults && self.faults.old_records => self.forget_producers(),
+            98 if faults && self.faults.foreign && self.foreign_at.is_none() => {
                 self.foreign_at =
                     Some(self.push(vec![Content::Foreign], FOREIGN, -1, None, self.now));
             }
@@ -725,23 +725,23 @@ impl World {
 }
 
 /// Runs one schedule; true if it ended in a failure that its weather allows.
-fn run(seed: u64, weather: Weather) -> bool {
-    let mut world = World::new(seed, weather);
+fn run(seed: u64, faults: Faults) -> bool {
+    let mut world = World::new(seed, faults);
     let says = |world: &World, what: &str| {
         format!(
-            "seed {seed}: {what}\n{weather:?}\nsource {:?}\nlog {:?}\nwriters {:?}",
+            "seed {seed}: {what}\n{faults:?}\nsource {:?}\nlog {:?}\nwriters {:?}",
             world.source, world.log, world.writers
         )
     };
     // A filler that arrives between the last look and the fence can overfill a hole; it is found, not prevented.
-    let overfill_possible = weather.holes && weather.late;
+    let overfill_possible = faults.holes && faults.late;
     for step in 0..600 {
         world.step(true);
         if std::mem::take(&mut world.grown) {
             let difference = world.first_difference();
             world.differed |= difference.is_some();
             assert!(
-                difference.is_none() || weather.foreign || overfill_possible,
+                difference.is_none() || faults.foreign || overfill_possible,
                 "{}",
                 says(&world, &format!("wrong log after step {step}"))
             );
@@ -831,7 +831,7 @@ fn run(seed: u64, weather: Weather) -> bool {
         );
         let displaced = world.log.iter().filter(|batch| batch.base > at).count();
         assert!(
-            displaced <= 5 * weather.writers,
+            displaced <= 5 * faults.writers,
             "{}",
             says(&world, "went on behind a foreign record")
         );
@@ -840,19 +840,19 @@ fn run(seed: u64, weather: Weather) -> bool {
 }
 
 /// Runs this weather's share of the schedules.
-fn schedules(name: &str, weather: Weather) {
+fn schedules(name: &str, faults: Faults) {
     let first: u64 = option_env!("TRUEMIRROR_SEED")
         .and_then(|seed| seed.parse().ok())
         .unwrap_or(1);
     let failed = (first..first + SCHEDULES_EACH)
-        .filter(|seed| run(*seed, weather))
+        .filter(|seed| run(*seed, faults))
         .count();
     println!(
         "{name}: {SCHEDULES_EACH} schedules from seed {first}, {failed} ended FAILED with a reason"
     );
 }
 
-const CALM: Weather = Weather {
+const CALM: Faults = Faults {
     holes: false,
     writers: 1,
     old_records: false,
@@ -864,7 +864,7 @@ const CALM: Weather = Weather {
 };
 
 /// Nothing of a dead connection is handled after the drain.
-const PUNCTUAL: Weather = Weather {
+const PUNCTUAL: Faults = Faults {
     late: false,
     late_after_election: false,
     ..CALM
@@ -877,19 +877,19 @@ fn one_writer() {
 
 #[test]
 fn two_writers() {
-    schedules("two writers", Weather { writers: 2, ..CALM });
+    schedules("two writers", Faults { writers: 2, ..CALM });
 }
 
 #[test]
 fn three_writers() {
-    schedules("three writers", Weather { writers: 3, ..CALM });
+    schedules("three writers", Faults { writers: 3, ..CALM });
 }
 
 #[test]
 fn a_refused_batch() {
     schedules(
         "a refused batch",
-        Weather {
+        Faults {
             poison: true,
             ..CALM
         },
@@ -900,7 +900,7 @@ fn a_refused_batch() {
 fn two_writers_and_a_refused_batch() {
     schedules(
         "two writers and a refused batch",
-        Weather {
+        Faults {
             poison: true,
             writers: 2,
             ..CALM
@@ -912,7 +912,7 @@ fn two_writers_and_a_refused_batch() {
 fn a_foreign_writer() {
     schedules(
         "a foreign writer",
-        Weather {
+        Faults {
             foreign: true,
             ..CALM
         },
@@ -923,7 +923,7 @@ fn a_foreign_writer() {
 fn holes() {
     schedules(
         "holes",
-        Weather {
+        Faults {
             holes: true,
             ..PUNCTUAL
         },
@@ -934,7 +934,7 @@ fn holes() {
 fn holes_and_leaders_that_return() {
     schedules(
         "holes and leaders that return",
-        Weather {
+        Faults {
             holes: true,
             returning_leaders: true,
             ..PUNCTUAL
@@ -946,7 +946,7 @@ fn holes_and_leaders_that_return() {
 fn holes_and_late_requests() {
     schedules(
         "holes and late requests",
-        Weather {
+        Faults {
             holes: true,
             late_after_election: false,
             ..CALM
@@ -958,7 +958,7 @@ fn holes_and_late_requests() {
 fn old_records() {
     schedules(
         "old records",
-        Weather {
+        Faults {
             old_records: true,
             ..PUNCTUAL
         },
@@ -969,7 +969,7 @@ fn old_records() {
 fn old_records_and_holes() {
     schedules(
         "old records and holes",
-        Weather {
+        Faults {
             old_records: true,
             holes: true,
             ..PUNCTUAL

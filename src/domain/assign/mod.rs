@@ -14,7 +14,7 @@ pub(crate) mod offers;
 use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 use std::sync::Arc;
 
-use super::types::{BrokerId, TopicPartition};
+use crate::domain::types::{BrokerId, TopicPartition};
 
 /// Stands for the state topic in [`Work`], whatever its configured name.
 pub const STATE_TOPIC: &str = "__mirror_state";
@@ -639,7 +639,7 @@ mod tests {
     fn nobody_ever_shares_a_partition_whoever_comes_goes_stalls_and_gives_up_late() {
         for seed in 1..400_u64 {
             let mut bits = seed.wrapping_mul(0x9e37_79b9_7f4a_7c15);
-            let mut roll = |sides: usize| {
+            let mut below = |sides: usize| {
                 bits ^= bits << 13;
                 bits ^= bits >> 7;
                 bits ^= bits << 17;
@@ -650,10 +650,10 @@ mod tests {
             let mut group: Vec<Sidecar> = Vec::new();
             let mut started = 0;
             for round in 1..60 {
-                for _ in 0..=roll(3) {
-                    match roll(7) {
+                for _ in 0..=below(3) {
+                    match below(7) {
                         0 if group.len() < 6 => {
-                            let broker = [None, Some(1), Some(2), Some(3)][roll(4)];
+                            let broker = [None, Some(1), Some(2), Some(3)][below(4)];
                             started += 1;
                             group.push(Sidecar {
                                 member: member(started, broker, -1, &[]),
@@ -661,20 +661,20 @@ mod tests {
                                 present: true,
                             });
                         }
-                        1 if !group.is_empty() => drop(group.remove(roll(group.len()))),
+                        1 if !group.is_empty() => drop(group.remove(below(group.len()))),
                         2 => {
-                            let at = roll(work.len());
+                            let at = below(work.len());
                             work[at].leader =
-                                [None, Some(1), Some(2), Some(3)][roll(4)].map(BrokerId);
+                                [None, Some(1), Some(2), Some(3)][below(4)].map(BrokerId);
                         }
                         3 if !group.is_empty() => {
-                            let at = roll(group.len());
+                            let at = below(group.len());
                             group[at].present = !group[at].present;
                         }
                         _ if !group.is_empty() => {
-                            let at = roll(group.len());
-                            let all = roll(2) == 0;
-                            let mut keep = roll(3);
+                            let at = below(group.len());
+                            let all = below(2) == 0;
+                            let mut keep = below(3);
                             group[at].revoking.retain(|_| {
                                 keep += 1;
                                 !all && keep % 3 != 0

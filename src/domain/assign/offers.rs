@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use super::{Assignment, Member, Work, assign, assign_within};
-use crate::domain::route;
+use crate::domain::state_topic::route;
 use crate::domain::types::{BrokerId, TopicPartition};
 
 /// The work that a member can do.

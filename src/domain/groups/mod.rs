@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
-use super::desired::{Values, Wanted};
+use crate::domain::topics::desired::{Values, Wanted};
 
 /// The kind of a group, for the sync.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -9,7 +9,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use crate::domain::group_records::{ANY_OFFSET, OwnCommits};
+use crate::domain::state_topic::group_records::{ANY_OFFSET, OwnCommits};
 
 /// A group is busy after more changes of its offsets without a rest.
 const EXACT_CHANGES: u32 = 3;

@@ -1,7 +1,7 @@
 //! Where the copy of a partition begins: with a prefix, with a gap, or with the next record. Must not fill or remove offsets.
 
-use super::{Life, Logs, Moment};
-use crate::domain::state::PartitionState;
+use super::{Logs, State, TimePoint};
+use crate::domain::state_topic::state::PartitionState;
 
 /// A prefix is removed in steps of this many offsets, which take 6 MB. Brokers free only whole segments, so smaller steps would not help.
 const TRIM_EVERY: i64 = 10_000_000;
@@ -36,7 +36,7 @@ pub enum Beginning {
     },
 }
 
-impl<T: Moment> Life<T> {
+impl<T: TimePoint> State<T> {
     /// Decides how a partition goes on after a comparison. Both logs agree up to `cursor`, but the source's log may begin above it. A
     /// partition that `is_new` was never mirrored in this topic, so nobody expects its records there yet.
     pub fn beginning(&self, cursor: i64, logs: &Logs, is_new: bool) -> Beginning {
@@ -96,13 +96,13 @@ mod tests {
     use super::*;
     use crate::domain::partition::{Stop, Trim};
 
-    fn aligning(unread: bool, end_offset: Option<i64>) -> Life<Duration> {
+    fn aligning(unread: bool, end_offset: Option<i64>) -> State<Duration> {
         let prefix = end_offset.map(|end_offset| Prefix {
             first_offset: 0,
             begun_at: Duration::ZERO,
             end_offset,
         });
-        Life::Aligning {
+        State::Aligning {
             unread,
             prefix,
             incomparable: None,
@@ -130,16 +130,16 @@ mod tests {
             (aligning(false, None), true, 20, 50, 0, gap(50)),
             // Consumers read the copy already.
             (aligning(true, None), false, 20, 50, 0, gap(50)),
-            (Life::aligning().copying(), true, 20, 50, 0, gap(50)),
+            (State::aligning().copying(), true, 20, 50, 0, gap(50)),
             (
-                Life::aligning().copying(),
+                State::aligning().copying(),
                 false,
                 70,
                 50,
                 0,
                 Beginning::Record,
             ),
-            (Life::Resting, true, 20, 50, 0, Beginning::Record),
+            (State::Resting, true, 20, 50, 0, Beginning::Record),
         ] {
             let mut logs = Logs::default();
             logs.compared(source, destination);
@@ -151,7 +151,7 @@ mod tests {
     #[test]
     fn the_copy_starts_where_the_source_starts_and_never_above_its_own_end() {
         use PartitionState::{EpochFencing, Mirroring};
-        let stopping = |only_prefix| Life::Stopping {
+        let stopping = |only_prefix| State::Stopping {
             stop: Stop::Drain,
             only_prefix,
             incomparable: None,
@@ -160,10 +160,10 @@ mod tests {
         let far = TRIM_EVERY * 3;
         // The life, the recorded state, the source's start, the destination's high watermark, and the wanted start.
         for (life, recorded, source, replicated, wanted) in [
-            (Life::aligning().copying(), Mirroring, 0, 40, None),
-            (Life::aligning().copying(), Mirroring, 30, 40, Some(30)),
-            (Life::aligning().copying(), Mirroring, 50, 40, Some(40)),
-            (Life::aligning().copying(), EpochFencing, 30, 40, None),
+            (State::aligning().copying(), Mirroring, 0, 40, None),
+            (State::aligning().copying(), Mirroring, 30, 40, Some(30)),
+            (State::aligning().copying(), Mirroring, 50, 40, Some(40)),
+            (State::aligning().copying(), EpochFencing, 30, 40, None),
             (aligning(true, None), Mirroring, 30, 40, None),
             (aligning(true, Some(50)), Mirroring, 50, 40, None),
             (aligning(true, Some(50)), Mirroring, 50, 50, Some(50)),

@@ -1,7 +1,7 @@
 //! Why a partition is FAILED, and what ends the failure. Must not end it.
 
-use super::Moment;
-use crate::domain::retry::RetryPolicy;
+use super::TimePoint;
+use crate::domain::partition::retry::RetryPolicy;
 
 /// The cause of a failure.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -44,14 +44,14 @@ pub struct Failure<T> {
     /// The reason, in words.
     pub reason: String,
     /// What ends the failure.
-    pub way_out: WayOut<T>,
+    pub way_out: Recovery<T>,
     /// The state topic has this failure. If it has another state than FAILED, that state is newer.
     pub written: bool,
 }
 
 /// What ends a failure.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum WayOut<T> {
+pub enum Recovery<T> {
     /// A retry at this time.
     Retry(T),
     /// `truemirror recover`.
@@ -63,7 +63,7 @@ pub enum WayOut<T> {
     },
 }
 
-impl<T: Moment> WayOut<T> {
+impl<T: TimePoint> Recovery<T> {
     /// What ends a new failure after `attempts` failures in a row. `jitter` is from 0 to 1.
     pub fn of_new(cause: Cause, attempts: u32, policy: &RetryPolicy, now: T, jitter: f64) -> Self {
         match cause {
@@ -86,27 +86,27 @@ impl<T: Moment> WayOut<T> {
     }
 }
 
-impl<T: Moment> Failure<T> {
+impl<T: TimePoint> Failure<T> {
     /// The time of the next retry of this partition.
     pub fn retry_at(&self) -> Option<T> {
         match self.way_out {
-            WayOut::Retry(at) => Some(at),
-            WayOut::Operator | WayOut::Topic { .. } => None,
+            Recovery::Retry(at) => Some(at),
+            Recovery::Operator | Recovery::Topic { .. } => None,
         }
     }
 
     /// True if an operator has to act.
     pub fn is_permanent(&self) -> bool {
         match self.way_out {
-            WayOut::Retry(_) => false,
-            WayOut::Operator => true,
-            WayOut::Topic { is_permanent } => is_permanent,
+            Recovery::Retry(_) => false,
+            Recovery::Operator => true,
+            Recovery::Topic { is_permanent } => is_permanent,
         }
     }
 
     /// True if the whole topic is at fault.
     pub fn is_of_topic(&self) -> bool {
-        matches!(self.way_out, WayOut::Topic { .. })
+        matches!(self.way_out, Recovery::Topic { .. })
     }
 }
 
@@ -124,31 +124,31 @@ mod tests {
             max: seconds(300),
             max_attempts: 3,
         };
-        let retry = |after: u64| WayOut::Retry(seconds(100 + after));
+        let retry = |after: u64| Recovery::Retry(seconds(100 + after));
         for (cause, attempts, way_out) in [
             (Cause::Passing, 0, retry(1)),
             (Cause::Passing, 2, retry(4)),
-            (Cause::Passing, 3, WayOut::Operator),
-            (Cause::Permanent, 0, WayOut::Operator),
-            (Cause::Diverged { offset: 7 }, 0, WayOut::Operator),
+            (Cause::Passing, 3, Recovery::Operator),
+            (Cause::Permanent, 0, Recovery::Operator),
+            (Cause::Diverged { offset: 7 }, 0, Recovery::Operator),
             (
                 Cause::Topic { is_permanent: true },
                 9,
-                WayOut::Topic { is_permanent: true },
+                Recovery::Topic { is_permanent: true },
             ),
         ] {
-            let found = WayOut::of_new(cause, attempts, &policy, seconds(100), 0.5);
+            let found = Recovery::of_new(cause, attempts, &policy, seconds(100), 0.5);
             assert_eq!(found, way_out, "{cause:?} {attempts}");
         }
         // The earlier owner has counted its attempts from 1.
         for (attempts, way_out) in [
-            (-1, WayOut::Operator),
+            (-1, Recovery::Operator),
             (0, retry(1)),
             (1, retry(1)),
             (2, retry(2)),
-            (3, WayOut::Operator),
+            (3, Recovery::Operator),
         ] {
-            let found = WayOut::of_recorded(attempts, &policy, seconds(100), 0.5);
+            let found = Recovery::of_recorded(attempts, &policy, seconds(100), 0.5);
             assert_eq!(found, way_out, "{attempts}");
         }
     }

@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-use crate::domain::align::AlignFailure;
+use crate::domain::records::align::AlignFailure;
 
 /// The ends of the source's log, exclusive.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

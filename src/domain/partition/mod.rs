@@ -14,29 +14,30 @@ mod failure;
 mod logs;
 mod progress;
 mod reading;
+pub mod retry;
 mod stop;
 mod undecided;
 mod waits;
 
 pub use beginning::{Beginning, Prefix};
-pub use failure::{Cause, Failure, WayOut};
+pub use failure::{Cause, Failure, Recovery};
 pub use logs::{Logs, SourceEnds};
 pub(crate) use progress::{Motion, Progress};
 pub use reading::Reading;
-pub use stop::{CatchUp, Goal, Moment, Scene as StopScene, Stop, Task};
+pub use stop::{CatchUp, Goal, Inputs as StopInputs, Stop, Task, TimePoint};
 pub use undecided::{Hidden, Transactions, Undecided};
 pub use waits::{HeldBack, Incomparable, Trim};
 
 use std::time::Duration;
 
-use super::state::{DesiredState, PartitionState};
+use crate::domain::state_topic::state::{DesiredState, PartitionState};
 
 /// A change of the source's leader that takes longer than this is written as EPOCH_FENCING.
 const FENCING_LASTS: Duration = Duration::from_secs(1);
 
 /// The life of a partition in the process that owns it. `T` is a point in time.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Life<T> {
+pub enum State<T> {
     /// The process has not begun anything yet. It must know the state in the state topic first.
     Unknown,
     /// The process does nothing for the partition until operators want something, or until the state topic has a new state.
@@ -94,7 +95,7 @@ pub enum After {
     StandAside,
 }
 
-impl<T: Moment> Life<T> {
+impl<T: TimePoint> State<T> {
     /// The first step of mirroring.
     pub fn aligning() -> Self {
         Self::Aligning {
@@ -177,7 +178,7 @@ impl<T: Moment> Life<T> {
         }
     }
 
-    /// See [`Life::stop`].
+    /// See [`State::stop`].
     pub fn stop_mut(&mut self) -> Option<&mut Stop<T>> {
         match self {
             Self::Stopping { stop, .. } => Some(stop),
@@ -264,8 +265,8 @@ impl<T: Moment> Life<T> {
     }
 
     /// Decides the next step from what is desired and recorded.
-    pub fn next(&self, scene: &Scene) -> Next {
-        use super::state::PartitionState as S;
+    pub fn next(&self, scene: &Inputs) -> Next {
+        use crate::domain::state_topic::state::PartitionState as S;
         let works = matches!(self, Self::Aligning { .. } | Self::Copying { .. });
         match (scene.desired, scene.recorded) {
             (DesiredState::Stopped, S::Stopped) => Next::Rest,
@@ -293,9 +294,9 @@ impl<T: Moment> Life<T> {
                     // The state topic does not have the failure yet.
                     Self::Failed(_) if !scene.is_settled => Next::GoOn,
                     Self::Failed(failure) => match failure.way_out {
-                        WayOut::Topic { is_permanent: true } => Next::WriteFailure,
-                        WayOut::Topic { .. } => Next::GoOn,
-                        WayOut::Retry(_) | WayOut::Operator => Next::Start,
+                        Recovery::Topic { is_permanent: true } => Next::WriteFailure,
+                        Recovery::Topic { .. } => Next::GoOn,
+                        Recovery::Retry(_) | Recovery::Operator => Next::Start,
                     },
                     _ => Next::Start,
                 }
@@ -306,7 +307,7 @@ impl<T: Moment> Life<T> {
 
 /// The facts that decide the next step of a partition.
 #[derive(Clone, Copy, Debug)]
-pub struct Scene {
+pub struct Inputs {
     /// The desired state of the topic.
     pub desired: DesiredState,
     /// The state in the state topic.
@@ -350,8 +351,8 @@ mod tests {
         DesiredState::Stopped,
     ];
 
-    fn scene(desired: DesiredState, recorded: PartitionState) -> Scene {
-        Scene {
+    fn scene(desired: DesiredState, recorded: PartitionState) -> Inputs {
+        Inputs {
             desired,
             recorded,
             is_settled: true,
@@ -359,8 +360,8 @@ mod tests {
         }
     }
 
-    fn failed(way_out: WayOut<Duration>, written: bool) -> Life<Duration> {
-        Life::Failed(Failure {
+    fn failed(way_out: Recovery<Duration>, written: bool) -> State<Duration> {
+        State::Failed(Failure {
             reason: "broken".to_owned(),
             way_out,
             written,
@@ -383,7 +384,7 @@ mod tests {
 
     #[test]
     fn every_state_leads_to_what_is_wanted() {
-        let life = Life::<Duration>::Unknown;
+        let life = State::<Duration>::Unknown;
         for desired in WISHES {
             for first in [PartitionState::Unknown]
                 .into_iter()
@@ -410,7 +411,7 @@ mod tests {
     #[test]
     fn a_stop_is_finished_whatever_is_wanted_meanwhile() {
         for desired in WISHES {
-            let next = Life::<Duration>::aligning()
+            let next = State::<Duration>::aligning()
                 .copying()
                 .next(&scene(desired, PartitionState::Stopping));
             assert_eq!(next, Next::Stop, "{desired:?}");
@@ -420,13 +421,13 @@ mod tests {
     #[test]
     fn work_is_not_begun_twice_and_a_failure_is_written_before_a_retry() {
         use PartitionState::{EpochFencing, Failed, LogTruncation, Mirroring};
-        let retry = WayOut::Retry(Duration::from_secs(1));
-        let topic = |is_permanent| WayOut::Topic { is_permanent };
+        let retry = Recovery::Retry(Duration::from_secs(1));
+        let topic = |is_permanent| Recovery::Topic { is_permanent };
         // The life, the step if no write is on its way, the step otherwise, and whether a recorded failure is retried.
         for (life, settled, unsettled, retries) in [
-            (Life::aligning(), Next::GoOn, Next::GoOn, false),
-            (Life::aligning().copying(), Next::GoOn, Next::GoOn, true),
-            (Life::Resting, Next::Start, Next::Start, true),
+            (State::aligning(), Next::GoOn, Next::GoOn, false),
+            (State::aligning().copying(), Next::GoOn, Next::GoOn, true),
+            (State::Resting, Next::Start, Next::Start, true),
             (failed(retry, false), Next::Start, Next::GoOn, true),
             (failed(retry, true), Next::Start, Next::Start, true),
             (
@@ -441,7 +442,7 @@ mod tests {
             for recorded in [LogTruncation, EpochFencing, Mirroring] {
                 let scene = scene(DesiredState::Mirroring, recorded);
                 assert_eq!(life.next(&scene), settled, "{life:?}");
-                let scene = Scene {
+                let scene = Inputs {
                     is_settled: false,
                     ..scene
                 };
@@ -457,32 +458,32 @@ mod tests {
         use PartitionState::{EpochFencing, Mirroring};
         let seconds = Duration::from_secs;
         for (life, recorded, since, written) in [
-            (Life::aligning().copying(), Mirroring, None, None),
+            (State::aligning().copying(), Mirroring, None, None),
             (
-                Life::aligning().copying(),
+                State::aligning().copying(),
                 Mirroring,
                 Some(seconds(9)),
                 None,
             ),
             (
-                Life::aligning().copying(),
+                State::aligning().copying(),
                 Mirroring,
                 Some(seconds(8)),
                 Some(EpochFencing),
             ),
             (
-                Life::aligning().copying(),
+                State::aligning().copying(),
                 EpochFencing,
                 Some(seconds(8)),
                 None,
             ),
             (
-                Life::aligning().copying(),
+                State::aligning().copying(),
                 EpochFencing,
                 None,
                 Some(Mirroring),
             ),
-            (Life::aligning(), Mirroring, Some(seconds(8)), None),
+            (State::aligning(), Mirroring, Some(seconds(8)), None),
         ] {
             let found = life.fencing(recorded, since, seconds(10));
             assert_eq!(found, written, "{life:?} {recorded} {since:?}");
@@ -497,7 +498,7 @@ mod tests {
             begun_at: Duration::ZERO,
             end_offset: 50,
         };
-        let filling = |unread| Life::Aligning {
+        let filling = |unread| State::Aligning {
             unread,
             prefix: Some(prefix),
             incomparable: None,
@@ -505,16 +506,16 @@ mod tests {
         };
         // The life, the state before STOPPING, whether the last records are copied, and whether the destination has only a prefix.
         for (life, before, copies, only_prefix) in [
-            (Life::aligning().copying(), Mirroring, true, false),
-            (Life::aligning().copying(), EpochFencing, true, false),
+            (State::aligning().copying(), Mirroring, true, false),
+            (State::aligning().copying(), EpochFencing, true, false),
             // Another owner has begun the stop.
-            (Life::Unknown, Mirroring, true, false),
-            (Life::Unknown, Paused, false, false),
-            (Life::Unknown, Failed, false, false),
-            (Life::Unknown, LogTruncation, false, false),
-            (failed(WayOut::Operator, false), Mirroring, false, false),
-            (Life::aligning(), LogTruncation, true, false),
-            (Life::aligning(), Mirroring, true, false),
+            (State::Unknown, Mirroring, true, false),
+            (State::Unknown, Paused, false, false),
+            (State::Unknown, Failed, false, false),
+            (State::Unknown, LogTruncation, false, false),
+            (failed(Recovery::Operator, false), Mirroring, false, false),
+            (State::aligning(), LogTruncation, true, false),
+            (State::aligning(), Mirroring, true, false),
             (filling(true), LogTruncation, false, true),
             (filling(false), LogTruncation, false, false),
         ] {
@@ -523,7 +524,7 @@ mod tests {
                 assert_eq!(stopping.copies(), copies && source_answers, "{life:?}");
                 let removes = matches!(
                     stopping,
-                    Life::Stopping {
+                    State::Stopping {
                         only_prefix: true,
                         ..
                     }
@@ -531,34 +532,42 @@ mod tests {
                 assert_eq!(removes, only_prefix, "{life:?}");
             }
         }
-        let stopping = Life::aligning().stopping(LogTruncation, false, true, Duration::ZERO);
+        let stopping = State::aligning().stopping(LogTruncation, false, true, Duration::ZERO);
         assert!(!stopping.copies(), "not compared");
     }
 
     #[test]
     fn the_shown_state_is_the_lifes() {
         use PartitionState as S;
-        let stopping = Life::Stopping {
+        let stopping = State::Stopping {
             stop: Stop::Drain,
             only_prefix: false,
             incomparable: None,
             trim: Trim::Idle,
         };
         for (life, recorded, shown) in [
-            (Life::Unknown, S::Paused, S::Unknown),
-            (Life::Resting, S::Paused, S::Paused),
-            (Life::aligning(), S::Mirroring, S::LogTruncation),
-            (Life::aligning().copying(), S::Mirroring, S::Mirroring),
-            (Life::aligning().copying(), S::EpochFencing, S::EpochFencing),
-            (Life::aligning().copying(), S::Failed, S::Mirroring),
-            (Life::Resting.draining(After::Pause), S::Pausing, S::Pausing),
+            (State::Unknown, S::Paused, S::Unknown),
+            (State::Resting, S::Paused, S::Paused),
+            (State::aligning(), S::Mirroring, S::LogTruncation),
+            (State::aligning().copying(), S::Mirroring, S::Mirroring),
             (
-                Life::Resting.draining(After::Leave),
+                State::aligning().copying(),
+                S::EpochFencing,
+                S::EpochFencing,
+            ),
+            (State::aligning().copying(), S::Failed, S::Mirroring),
+            (
+                State::Resting.draining(After::Pause),
+                S::Pausing,
+                S::Pausing,
+            ),
+            (
+                State::Resting.draining(After::Leave),
                 S::Mirroring,
                 S::Mirroring,
             ),
             (stopping, S::Stopping, S::Stopping),
-            (failed(WayOut::Operator, false), S::Mirroring, S::Failed),
+            (failed(Recovery::Operator, false), S::Mirroring, S::Failed),
         ] {
             assert_eq!(life.state(recorded), shown, "{life:?}");
         }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::Moment;
+use super::TimePoint;
 
 /// Elections and restarts of brokers take less time.
 const STILL_AFTER: Duration = Duration::from_secs(60);
@@ -24,7 +24,7 @@ pub(crate) enum Motion<T> {
     GoesOn,
 }
 
-impl<T: Moment> Progress<T> {
+impl<T: TimePoint> Progress<T> {
     pub(crate) fn new(now: T) -> Self {
         Self {
             high_watermark: None,

@@ -12,15 +12,15 @@ use std::time::Duration;
 
 use super::logs::SourceEnds;
 use super::undecided::Undecided;
-use crate::domain::silence;
+use crate::domain::failover::source_liveness;
 
 /// The pause before the source is asked again that did not answer.
 const ASKED_AGAIN: Duration = Duration::from_millis(200);
 
 /// A point in time.
-pub trait Moment: Copy + Ord + Add<Duration, Output = Self> {}
+pub trait TimePoint: Copy + Ord + Add<Duration, Output = Self> {}
 
-impl<T: Copy + Ord + Add<Duration, Output = T>> Moment for T {}
+impl<T: Copy + Ord + Add<Duration, Output = T>> TimePoint for T {}
 
 /// A step of a stop. `T` is a point in time.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -86,7 +86,7 @@ pub enum Goal {
 
 /// The facts that decide the next task.
 #[derive(Clone, Copy, Debug)]
-pub struct Scene<T> {
+pub struct Inputs<T> {
     /// The current time.
     pub now: T,
     /// The next offset after the last acknowledged record.
@@ -111,7 +111,7 @@ pub struct Scene<T> {
     pub may_write: bool,
 }
 
-impl<T> Scene<T> {
+impl<T> Inputs<T> {
     /// The end of the records that no election can remove. With acks=1 an acknowledged record can still be lost.
     fn replicated(&self) -> i64 {
         self.copied.min(self.high_watermark.unwrap_or(0))
@@ -149,7 +149,7 @@ pub enum Task {
     },
 }
 
-impl<T: Moment> Stop<T> {
+impl<T: TimePoint> Stop<T> {
     /// The first step. A partition that did not copy stays at its offset.
     pub fn begin(was_copied: bool, now: T) -> Self {
         match was_copied {
@@ -168,7 +168,7 @@ impl<T: Moment> Stop<T> {
     }
 
     /// Takes the steps that are due, up to the next task. Call it again after the task.
-    pub fn next(&mut self, scene: &Scene<T>) -> Task {
+    pub fn next(&mut self, scene: &Inputs<T>) -> Task {
         let now = scene.now;
         match self {
             Self::CatchUp(last) => {
@@ -234,7 +234,7 @@ impl<T: Moment> Stop<T> {
         }
     }
 
-    fn fence(&mut self, offset: i64, scene: &Scene<T>) -> Task {
+    fn fence(&mut self, offset: i64, scene: &Inputs<T>) -> Task {
         if !scene.is_same_topic {
             return self.end(offset, false);
         }
@@ -324,7 +324,7 @@ impl Goal {
     }
 }
 
-impl<T: Moment> CatchUp<T> {
+impl<T: TimePoint> CatchUp<T> {
     /// True while the source is being asked where its log ends.
     pub fn is_asked(&self) -> bool {
         self.ask_at.is_none()
@@ -332,13 +332,13 @@ impl<T: Moment> CatchUp<T> {
 
     /// The goal is not reached. A partition is not fetched while the destination is slow, and then hears nothing from the source. So a
     /// silent source is asked before it counts as gone.
-    fn wait(&mut self, scene: &Scene<T>) -> Task {
+    fn wait(&mut self, scene: &Inputs<T>) -> Task {
         let before = self.starved.filter(|(_, copied)| *copied == scene.copied);
         let is_starved = scene.lacks_records && self.goal.reached(scene.copied).is_none();
         self.starved = is_starved.then(|| before.unwrap_or((scene.now, scene.copied)));
         if self
             .starved
-            .is_some_and(|(since, _)| since + silence::RECORDS < scene.now)
+            .is_some_and(|(since, _)| since + source_liveness::RECORDS < scene.now)
         {
             return Task::GiveUp;
         }
@@ -357,7 +357,7 @@ mod tests {
     use crate::domain::partition::Hidden;
     use crate::domain::types::ProducerId;
 
-    type Change = fn(&mut Scene<Duration>);
+    type Change = fn(&mut Inputs<Duration>);
 
     fn ends(last_stable_offset: i64, high_watermark: i64) -> SourceEnds {
         SourceEnds {
@@ -367,8 +367,8 @@ mod tests {
     }
 
     /// A copy that ends at offset 10. The source and the destination answer, and nothing is awaited.
-    fn quiet() -> Scene<Duration> {
-        Scene {
+    fn quiet() -> Inputs<Duration> {
+        Inputs {
             now: Duration::from_secs(100),
             copied: 10,
             cursor: Some(10),
@@ -505,13 +505,13 @@ mod tests {
     #[test]
     fn a_source_that_sends_no_records_is_given_up_unless_some_came_meanwhile() {
         for (copied_meanwhile, wanted) in [(10, Task::GiveUp), (11, Task::Wait)] {
-            let mut scene = Scene {
+            let mut scene = Inputs {
                 lacks_records: true,
                 ..quiet()
             };
             let mut stop = catch_up(Goal::Decided(ends(50, 50)));
             assert_eq!(stop.next(&scene), Task::Wait);
-            scene.now += silence::RECORDS;
+            scene.now += source_liveness::RECORDS;
             scene.copied = copied_meanwhile;
             assert_eq!(stop.next(&scene), Task::Wait);
             scene.now += Duration::from_secs(1);

@@ -1,6 +1,6 @@
 //! The waits that only some states of a partition have: for a comparison, a removal or a transaction. Must not ask brokers.
 
-use super::{Life, Moment};
+use super::{State, TimePoint};
 use crate::domain::status::OpenTransaction;
 
 /// Why both logs cannot be compared now. `T` is a point in time.
@@ -39,7 +39,7 @@ pub struct HeldBack<T> {
     pub by: Option<OpenTransaction>,
 }
 
-impl<T: Moment> Life<T> {
+impl<T: TimePoint> State<T> {
     /// Why both logs cannot be compared now.
     pub fn incomparable(&self) -> Option<&Incomparable<T>> {
         match self {
@@ -97,11 +97,11 @@ mod tests {
 
     use super::*;
     use crate::domain::partition::After;
-    use crate::domain::state::PartitionState;
+    use crate::domain::state_topic::state::PartitionState;
 
     #[test]
     fn a_pause_and_a_stop_await_the_removal_of_the_state_before() {
-        let mut life = Life::aligning();
+        let mut life = State::aligning();
         life.set_trim(Trim::InFlight);
         let life = life.copying();
         assert_eq!(life.draining(After::Pause).trim(), Trim::InFlight);

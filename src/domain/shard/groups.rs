@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::{Draft, Shard};
-use crate::domain::group_records::{
+use crate::domain::state_topic::group_records::{
     ANY_OFFSET, Ends, GroupKey, GroupRecords, GroupValue, inherited_topics, keep_lower,
 };
-use crate::domain::state_log::{StateKey, StateValue};
+use crate::domain::state_topic::values::{StateKey, StateValue};
 
 fn state_key(mirror: &Arc<str>, key: GroupKey) -> StateKey {
     let mirror = Arc::clone(mirror);
@@ -131,7 +131,7 @@ impl Draft<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::domain::group_records::{OwnCommits, commits_key, own_commits};
+    use crate::domain::state_topic::group_records::{OwnCommits, commits_key, own_commits};
 
     fn change<T>(shard: &mut Shard, act: impl FnOnce(&mut Draft<'_>) -> T) -> T {
         let mut draft = Draft::new(shard);

@@ -5,9 +5,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use super::{Draft, Refusal};
-use crate::domain::history::History;
-use crate::domain::state::DesiredState;
-use crate::domain::state_log::{MirrorValue, StateKey, StateValue, StoppedTopicValue, TopicValue};
+use crate::domain::failback::history::History;
+use crate::domain::state_topic::state::DesiredState;
+use crate::domain::state_topic::values::{
+    MirrorValue, StateKey, StateValue, StoppedTopicValue, TopicValue,
+};
 
 impl Draft<'_> {
     /// Records the source cluster id of a mirror. Later only a confirmed id can replace it.

@@ -21,11 +21,11 @@ pub use topics::TopicChange;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use super::state_log::{
+use crate::domain::state_topic::values::{
     MirrorPartition, MirrorValue, PartitionValue, StateKey, StateRecord, StateValue,
     StoppedTopicValue, TopicValue,
 };
-use super::types::TopicPartition;
+use crate::domain::types::TopicPartition;
 
 /// The values of one state partition, as read from its log.
 ///

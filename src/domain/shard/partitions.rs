@@ -3,10 +3,10 @@
 use std::sync::Arc;
 
 use super::{Draft, Refusal};
-use crate::domain::history::History;
-use crate::domain::state::PartitionState;
-use crate::domain::state_log::{
-    Divergence, Doubts, LastMirrorEpochsValue, MirrorPartition, PartitionValue, StateKey,
+use crate::domain::failback::history::History;
+use crate::domain::state_topic::state::PartitionState;
+use crate::domain::state_topic::values::{
+    DataLoss, Divergence, LastMirrorEpochsValue, MirrorPartition, PartitionValue, StateKey,
     StateValue,
 };
 use crate::domain::types::LeaderEpoch;
@@ -31,7 +31,7 @@ pub struct PartitionWrite {
     /// The generation of our producer id.
     pub producer_generation: Option<i32>,
     /// All losses of the copy.
-    pub doubts: Option<Doubts>,
+    pub doubts: Option<DataLoss>,
     /// The round of the partition.
     pub history: Option<History>,
 }
@@ -93,7 +93,7 @@ impl PartitionValue {
         let begins_anew = state == PartitionState::LogTruncation
             && (self.state == PartitionState::Stopped || self.divergence.is_some());
         let (adopted_below, doubts) = if begins_anew {
-            (-1, Doubts::default())
+            (-1, DataLoss::default())
         } else {
             (self.adopted_below, self.doubts)
         };

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use super::{Draft, topic_key};
-use crate::domain::state_log::TopicValue;
+use crate::domain::state_topic::values::TopicValue;
 
 impl Draft<'_> {
     /// Records the ACLs of these topics as ours, before their creation. Returns the topics with a record. Leaves out topics that an operator

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use super::{Draft, Refusal, TopicChange, topic_key};
-use crate::domain::state::DesiredState;
-use crate::domain::state_log::{Addition, TopicValue};
+use crate::domain::state_topic::state::DesiredState;
+use crate::domain::state_topic::values::{Addition, TopicValue};
 
 impl Draft<'_> {
     /// Stops a topic. With [`Addition::Topic`] the topic needs no record yet. A paused topic gets no additions: its copy ends where it is.

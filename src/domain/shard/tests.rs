@@ -8,12 +8,12 @@ use std::sync::Arc;
 use proptest::prelude::*;
 
 use super::*;
-use crate::domain::acls::tests::rule;
-use crate::domain::state::DesiredState;
-use crate::domain::state::PartitionState::{
+use crate::domain::access::acls::tests::rule;
+use crate::domain::state_topic::state::DesiredState;
+use crate::domain::state_topic::state::PartitionState::{
     self, Failed, LogTruncation, Mirroring, Paused, Pausing, Stopped, Stopping, Unknown,
 };
-use crate::domain::state_log::{CoordinatorValue, Divergence, Doubts};
+use crate::domain::state_topic::values::{CoordinatorValue, DataLoss, Divergence};
 use crate::domain::types::{LeaderEpoch, TopicId, TopicPartition};
 
 fn key(index: i32) -> MirrorPartition {
@@ -40,7 +40,7 @@ fn commit(shard: &mut Shard, log: &mut Vec<StateRecord>, records: Vec<StateRecor
 
 #[test]
 fn a_later_write_takes_the_place_of_a_state_and_not_of_doubts() {
-    let gap = |from| Doubts::default().with_gap(from, 100);
+    let gap = |from| DataLoss::default().with_gap(from, 100);
     let doubting = |write: PartitionWrite, from| PartitionWrite {
         doubts: Some(gap(from)),
         ..write

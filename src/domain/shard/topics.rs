@@ -3,9 +3,9 @@
 use std::sync::Arc;
 
 use super::{Draft, Refusal};
-use crate::domain::desired::Wanted;
-use crate::domain::state::DesiredState;
-use crate::domain::state_log::{StateKey, StateValue, TopicValue};
+use crate::domain::state_topic::state::DesiredState;
+use crate::domain::state_topic::values::{StateKey, StateValue, TopicValue};
+use crate::domain::topics::desired::Wanted;
 use crate::domain::types::TopicId;
 
 pub(super) fn topic_key(mirror: &Arc<str>, topic: &Arc<str>) -> StateKey {

@@ -10,7 +10,7 @@
 use std::collections::VecDeque;
 
 use super::*;
-use crate::domain::dice::Dice;
+use crate::domain::rng::Rng;
 use crate::domain::types::{BrokerId, LeaderEpoch};
 
 const US: BrokerId = BrokerId(9);
@@ -144,7 +144,7 @@ struct Process {
 }
 
 struct World {
-    dice: Dice,
+    rng: Rng,
     controller: Controller,
     /// Older views, which brokers may still show.
     shown: VecDeque<View>,
@@ -174,10 +174,10 @@ impl World {
             replicas: REAL.to_vec(),
             isr: REAL.to_vec(),
         };
-        let mut dice = Dice(seed * 2 + 1);
-        let cut = [0, 2, 3, 5, 7, 9][dice.roll(6) as usize];
+        let mut rng = Rng(seed * 2 + 1);
+        let cut = [0, 2, 3, 5, 7, 9][rng.below(6) as usize];
         Self {
-            dice,
+            rng,
             shown: VecDeque::from([view.clone()]),
             controller: Controller {
                 view,
@@ -219,7 +219,7 @@ impl World {
             log: None,
             returns: true,
         });
-        let late = if stormy { self.dice.roll(4) } else { 0 };
+        let late = if stormy { self.rng.below(4) } else { 0 };
         let view = self.shown[(late as usize).min(self.shown.len() - 1)].clone();
         let shown = Shown {
             replicas: &view.replicas,
@@ -328,7 +328,7 @@ impl World {
                 .map_or(LeaderEpoch::NONE, |last| LeaderEpoch(*last)),
         };
         let answer = served.answer(id, asked);
-        if self.dice.chance(20) {
+        if self.rng.chance(20) {
             return;
         }
         self.story.push(format!("{id} {asked:?}: {answer:?}"));
@@ -357,25 +357,25 @@ impl World {
         if self.silent == SESSION {
             self.controller.goes_away(US);
         }
-        match self.dice.roll(10) {
+        match self.rng.below(10) {
             0..4 => self.work(stormy),
             4..9 => {
-                let id = REAL[self.dice.roll(3) as usize];
+                let id = REAL[self.rng.below(3) as usize];
                 self.fetch(id);
             }
             _ if stormy => {
-                let id = REAL[self.dice.roll(3) as usize];
+                let id = REAL[self.rng.below(3) as usize];
                 let dead = self.controller.away.iter().find(|id| **id != US).copied();
                 let isr = &self.controller.view.isr;
                 let is_whole = REAL.iter().all(|id| isr.contains(id));
                 match dead {
                     Some(dead) => self.controller.comes_back(dead),
                     // The next one dies when all others are well.
-                    None if is_whole && self.dice.chance(30) => {
+                    None if is_whole && self.rng.chance(30) => {
                         self.story.push(format!("{id} dies"));
                         self.controller.goes_away(id);
                     }
-                    None if self.dice.chance(40) => {
+                    None if self.rng.chance(40) => {
                         self.story.push("truemirror is killed".to_owned());
                         self.process = None;
                     }

@@ -5,7 +5,7 @@
 
 use thiserror::Error;
 
-use crate::domain::desired::Values;
+use crate::domain::topics::desired::Values;
 
 /// How a topic uses tiered storage.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

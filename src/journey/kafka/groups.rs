@@ -22,7 +22,7 @@ use tokio::time::Instant;
 use super::topics::ALL_RIGHTS;
 use super::{BROKER, Kafka, State};
 use crate::domain::types::{BrokerId, TopicPartition};
-use crate::kafka::random::random;
+use crate::host::random::random;
 use crate::wire::api::admin::text;
 use crate::wire::api::groups::*;
 use crate::wire::error_code::ErrorCode;

@@ -1,5 +1,5 @@
 //! A Kafka cluster in memory: one broker that is also the controller and the coordinator of all groups. It speaks Kafka's protocol on a
-//! simulated port. Elections and slow followers are the subject of `mirror/model`. Must not know its clients.
+//! simulated port. Elections and slow followers are the subject of `mirror/simulation`. Must not know its clients.
 
 mod controller;
 mod groups;
@@ -22,8 +22,8 @@ use self::controller::Guest;
 pub(super) use self::groups::Commit;
 use self::groups::Group;
 pub(super) use self::topics::{Configs, Topic};
+use crate::host::random::random;
 use crate::host::simulated::Listener;
-use crate::kafka::random::random;
 use crate::wire::api::api_versions::{ApiVersion, ApiVersionsRequest, ApiVersionsResponse};
 use crate::wire::api::{
     broker_lifecycle, delete_records, fetch, groups as membership, leader_epoch, list_offsets,

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use super::log::{Log, only_batch, records};
 use super::{BROKER, Kafka, State};
 use crate::domain::types::{BrokerId, LeaderEpoch, ProducerEpoch, ProducerId};
-use crate::kafka::random::random;
+use crate::host::random::random;
 use crate::wire::api::delete_records::*;
 use crate::wire::api::fetch::*;
 use crate::wire::api::leader_epoch::{

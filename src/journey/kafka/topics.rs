@@ -22,7 +22,7 @@ use uuid::Uuid;
 use super::controller::Partition;
 use super::{BROKER, Destruction, State};
 use crate::domain::types::TopicId;
-use crate::kafka::random::random;
+use crate::host::random::random;
 use crate::wire::api::admin::text;
 use crate::wire::error_code::ErrorCode;
 

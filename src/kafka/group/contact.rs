@@ -11,8 +11,8 @@ use tracing::{debug, info, warn};
 use super::calls::{CallError, MemberError};
 use super::{GroupError, GroupMember, until};
 use crate::domain::error_chain::chain;
+use crate::host::random::random;
 use crate::kafka::connection::{Connection, Pending};
-use crate::kafka::random::random;
 use crate::wire::error_code::ErrorCode;
 use crate::wire::schema::Request;
 

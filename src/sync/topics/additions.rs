@@ -1,5 +1,5 @@
 //! Follows stops that wait for new partitions of the source: lists the source at once, and ends the wait. Must not decide how long a stop
-//! waits: `domain::additions` does.
+//! waits: `domain::failover::additions` does.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -10,10 +10,10 @@ use tracing::warn;
 
 use super::stage::count;
 use super::{Keeper, Listed, Outcome};
-use crate::domain::additions::{Wait, is_new};
-use crate::domain::desired::TopicGate;
-use crate::domain::state::{DesiredState, PartitionState};
-use crate::domain::state_log::MirrorPartition;
+use crate::domain::failover::additions::{Wait, is_new};
+use crate::domain::state_topic::state::{DesiredState, PartitionState};
+use crate::domain::state_topic::values::MirrorPartition;
+use crate::domain::topics::desired::TopicGate;
 
 /// The pause between checks of waiting stops.
 const CHECKS: Duration = Duration::from_millis(100);

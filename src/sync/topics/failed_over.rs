@@ -7,8 +7,8 @@ use std::sync::Arc;
 use tracing::warn;
 
 use super::{Keeper, Outcome};
-use crate::domain::state::DesiredState;
-use crate::domain::state_log::{MirrorPartition, TopicValue};
+use crate::domain::state_topic::state::DesiredState;
+use crate::domain::state_topic::values::{MirrorPartition, TopicValue};
 
 impl Keeper {
     /// Finds the topics whose stop is complete. True if they have changed.

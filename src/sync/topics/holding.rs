@@ -9,8 +9,8 @@ use tracing::debug;
 
 use super::step_error::StepError;
 use super::{Keeper, Outcome, Work};
-use crate::domain::desired::{Hold, TopicGate};
-use crate::domain::state::{DesiredState, PartitionState};
+use crate::domain::state_topic::state::{DesiredState, PartitionState};
+use crate::domain::topics::desired::{Hold, TopicGate};
 use crate::domain::types::TopicId;
 
 /// Two mirrors can begin with the same topic at the same time. They write to different partitions of the state topic, so each waits this

@@ -1,5 +1,5 @@
 //! Prepares the topics of one mirror: finds them at the source, creates and widens them at the destination, holds their configs, and says
-//! how far each topic is. Must not touch record data. Must not decide what to do with a topic: `domain::desired` does.
+//! how far each topic is. Must not touch record data. Must not decide what to do with a topic: `domain::topics::desired` does.
 //!
 //! One loop does all of this. A round lists both clusters, compares them, and queues a step for every topic that needs one. A few steps
 //! run at a time. After a failure the next round comes sooner, and tries again.
@@ -44,15 +44,17 @@ use self::step_error::StepError;
 use self::topic::Topic;
 use crate::config::{NameFilter, NamePatterns, OnUnselected};
 use crate::coordinator::{Deletion, ReadModel, Upstream};
-use crate::domain::desired::{Hold, RefusedPartitions, Step, TopicGate, TopicSet, may_be_mirrored};
-use crate::domain::drill::is_own_canary;
-use crate::domain::recreate::OnDivergence;
-use crate::domain::state::DesiredState;
+use crate::domain::failback::recreate::OnDivergence;
+use crate::domain::state_topic::state::DesiredState;
 use crate::domain::status::with_command;
+use crate::domain::topics::desired::{
+    Hold, RefusedPartitions, Step, TopicGate, TopicSet, may_be_mirrored,
+};
+use crate::domain::topics::drill::is_own_canary;
 use crate::domain::types::{BrokerId, TopicPartition};
+use crate::host::random::random;
 use crate::kafka::backoff::Backoff;
 use crate::kafka::cluster::{ClusterError, Metadata, Topics};
-use crate::kafka::random::random;
 use crate::sync::context::MirrorContext;
 use crate::sync::groups::LastRound;
 use crate::sync::read_only::ReadOnly;

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use crate::domain::desired::may_be_mirrored;
+use crate::domain::topics::desired::may_be_mirrored;
 use crate::domain::types::{BrokerId, TopicPartition};
 use crate::kafka::cluster::Metadata;
 

@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use super::stage::{Stage, describe, remember};
 use super::step_error::{StepError, describe_refused};
-use crate::domain::desired::{Values, Wanted, held_configs, is_copied};
-use crate::domain::state_log::TopicValue;
+use crate::domain::state_topic::values::TopicValue;
+use crate::domain::topics::desired::{Values, Wanted, held_configs, is_copied};
 use crate::kafka::admin::{NewTopic, creatable_topic, topic_configs};
 use crate::kafka::cluster::Lane;
 use crate::kafka::connection::Connection;

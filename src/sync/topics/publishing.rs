@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use super::{Keeper, Topic};
-use crate::domain::desired::{TopicGate, TopicSet};
-use crate::domain::state::DesiredState;
+use crate::domain::state_topic::state::DesiredState;
+use crate::domain::topics::desired::{TopicGate, TopicSet};
 
 impl Keeper {
     /// Publishes the topics if something has changed.

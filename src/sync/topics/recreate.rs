@@ -1,5 +1,5 @@
 //! Deletes a destination topic that differs from its source, and creates it anew, or has the records removed that only it has. The mirror's
-//! coordinator does this, and all other sidecars follow. Must not decide: `domain::recreate` does. Must never delete a topic by its name.
+//! coordinator does this, and all other sidecars follow. Must not decide: `domain::failback::recreate` does. Must never delete a topic by its name.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -15,15 +15,15 @@ use super::step::create;
 use super::step_error::{StepError, refused, unavailable};
 use super::truncate::{Obstacle, REMOVED, check_later_steps};
 use super::{Keeper, RETRIES, Work};
-use crate::domain::align::Shared;
-use crate::domain::desired::TopicGate;
-use crate::domain::recreate::{Next, OnDivergence, Repair, Scene, divergence, next};
-use crate::domain::state::DesiredState;
-use crate::domain::state_log::{MirrorPartition, PartitionValue, TopicValue};
+use crate::domain::failback::recreate::{Next, OnDivergence, Repair, Scene, divergence, next};
+use crate::domain::records::align::Shared;
+use crate::domain::state_topic::state::DesiredState;
+use crate::domain::state_topic::values::{MirrorPartition, PartitionValue, TopicValue};
+use crate::domain::topics::desired::TopicGate;
 use crate::domain::types::TopicId;
+use crate::host::random::random;
 use crate::kafka::admin::delete_topic;
 use crate::kafka::cluster::Side;
-use crate::kafka::random::random;
 use crate::removal::{Extent, Settings, Subject, Verdict};
 use crate::wire::error_code::ErrorCode;
 

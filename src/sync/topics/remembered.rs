@@ -14,10 +14,10 @@ use super::stage::{Ready, count};
 use super::{Keeper, Outcome, Topic, Work};
 use crate::config::OnUnselected;
 use crate::coordinator::read_elsewhere;
-use crate::domain::desired::{TopicEntry, TopicGate, another_source};
 use crate::domain::shard::TopicChange;
-use crate::domain::state::{DesiredState, PartitionState};
-use crate::domain::state_log::{MirrorPartition, PartitionValue};
+use crate::domain::state_topic::state::{DesiredState, PartitionState};
+use crate::domain::state_topic::values::{MirrorPartition, PartitionValue};
+use crate::domain::topics::desired::{TopicEntry, TopicGate, another_source};
 use crate::kafka::cluster::Metadata;
 
 /// How long to wait for the source's state topic. After that, topics are begun without it.
@@ -401,7 +401,7 @@ impl Keeper {
         is_news
     }
 
-    /// See [`TopicSet::outdated`](crate::domain::desired::TopicSet::outdated).
+    /// See [`TopicSet::outdated`](crate::domain::topics::desired::TopicSet::outdated).
     pub(super) fn outdated(&self) -> BTreeSet<Arc<str>> {
         let outdated = self.topics.iter().filter(|(_, topic)| topic.outdated);
         outdated.map(|(name, _)| Arc::clone(name)).collect()

@@ -7,12 +7,12 @@ use tracing::debug;
 use super::stage::{Ready, count};
 use super::{Keeper, Outcome, Topic, Work};
 use crate::coordinator::Earlier;
-use crate::domain::align::Shared;
-use crate::domain::desired::{
-    Sight, Step, TopicEntry, TopicGate, belongs_to_its_owner, next_step, refused_for, sight,
+use crate::domain::records::align::Shared;
+use crate::domain::state_topic::state::{DesiredState, PartitionState};
+use crate::domain::state_topic::values::PartitionValue;
+use crate::domain::topics::desired::{
+    Step, TopicEntry, TopicGate, TopicIdentity, belongs_to_its_owner, next_step, refused_for, sight,
 };
-use crate::domain::state::{DesiredState, PartitionState};
-use crate::domain::state_log::PartitionValue;
 use crate::domain::types::TopicId;
 use crate::kafka::cluster::{Metadata, Side, TopicMetadata};
 
@@ -84,7 +84,7 @@ impl Keeper {
             return;
         }
         let seen = sight(known, Some(source_topic_id), missed);
-        if let Sight::Recreated { known, found } = seen
+        if let TopicIdentity::Recreated { known, found } = seen
             && !self.follow_while_stopped(name, source_topic_id)
         {
             self.fail_if_wanted(name, recreated(Side::Source, known, found), true);
@@ -103,28 +103,30 @@ impl Keeper {
                 topic.missed_at_destination,
             );
             match seen {
-                Sight::Same => {
+                TopicIdentity::Same => {
                     topic.missed_at_destination = 0;
                     topic.odd_at_destination = false;
                 }
-                Sight::Missed => {
+                TopicIdentity::Missed => {
                     topic.missed_at_destination = 1;
                     self.try_again_soon();
                     return;
                 }
                 // The mirror's coordinator may have recreated the topic, or a lagging broker shows an earlier one.
-                Sight::Recreated { .. } if !topic.odd_at_destination => {
+                TopicIdentity::Recreated { .. } if !topic.odd_at_destination => {
                     topic.odd_at_destination = true;
                     self.try_again_soon();
                     return;
                 }
                 // An operator may recover the topic before this process notices that it was deleted.
-                Sight::Deleted | Sight::Recreated { .. } if self.is_recovered(name) => {
+                TopicIdentity::Deleted | TopicIdentity::Recreated { .. }
+                    if self.is_recovered(name) =>
+                {
                     self.look_as_if_new(name);
                     return;
                 }
                 // The mirror's coordinator has recreated the topic, and this process has missed the mark.
-                Sight::Recreated { found, .. } if recorded_id == Some(found) => {
+                TopicIdentity::Recreated { found, .. } if recorded_id == Some(found) => {
                     let ready = Ready {
                         destination_topic_id: found,
                         partitions: known_partitions,
@@ -132,13 +134,13 @@ impl Keeper {
                     self.renewed(name, ready);
                     return;
                 }
-                Sight::Deleted => {
+                TopicIdentity::Deleted => {
                     let reason = "the destination topic was deleted while it was mirrored: truemirror recover mirrors it from \
                                   the beginning, and then it can be stopped, too";
                     self.fail(name, reason.to_owned(), true);
                     return;
                 }
-                Sight::Recreated { known, found } => {
+                TopicIdentity::Recreated { known, found } => {
                     self.fail(name, recreated(Side::Destination, known, found), true);
                     return;
                 }
@@ -347,7 +349,7 @@ impl Keeper {
             if topic.failed_for_good() || is_stopped {
                 continue;
             }
-            if seen == Sight::Deleted {
+            if seen == TopicIdentity::Deleted {
                 topic.deleted = true;
                 let reason = "the source topic was deleted; its copy is kept";
                 self.fail_if_wanted(&name, reason.to_owned(), true);

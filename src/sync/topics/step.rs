@@ -1,5 +1,5 @@
 //! Runs one step for one topic: creates or widens it at the destination, holds its configs, or restores them. Must not decide what to
-//! change: `domain::desired` does. Must not decide when to retry, or keep anything.
+//! change: `domain::topics::desired` does. Must not decide when to retry, or keep anything.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -13,14 +13,15 @@ use super::stage::{
     LOOKS, Ready, Stage, at_destination, at_source, count, describe, remember, wait_for_leaders,
 };
 use super::step_error::{StepError, describe_refused, refused, unavailable};
-use crate::domain::desired::{
+use crate::domain::error_chain::chain;
+use crate::domain::state_topic::values::TopicValue;
+use crate::domain::topics::configs::{in_words, still_to_be_restored, to_be_held};
+use crate::domain::topics::desired::{
     HeldRule, Hold, Policy, Step, Values, Wanted, creation, held_configs, max_message_bytes,
     next_step, restored_configs, tombstones_kept,
 };
-use crate::domain::error_chain::chain;
-use crate::domain::state_log::TopicValue;
-use crate::domain::topic_configs::{in_words, still_to_be_restored, to_be_held};
 use crate::domain::types::{TopicId, TopicPartition};
+use crate::host::random::random;
 use crate::kafka::admin::{
     AdminError, Configs, NewTopic, create_partitions, create_topic, effective,
     incremental_alter_configs, topic_configs,
@@ -28,7 +29,6 @@ use crate::kafka::admin::{
 use crate::kafka::cluster::{Lane, Side};
 use crate::kafka::connection::Connection;
 use crate::kafka::group_offsets::logs;
-use crate::kafka::random::random;
 use crate::kafka::source_topic::SourceTopic;
 use crate::sync::altering::alter;
 use crate::sync::source_topics::is_same;

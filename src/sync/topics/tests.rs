@@ -2,8 +2,10 @@
 
 use super::*;
 use crate::coordinator::Handle;
-use crate::domain::read_only::ReadOnlyPolicy;
-use crate::domain::state_log::{MirrorValue, StateKey, StateRecord, StateValue, TopicValue};
+use crate::domain::state_topic::values::{
+    MirrorValue, StateKey, StateRecord, StateValue, TopicValue,
+};
+use crate::domain::topics::read_only::ReadOnlyPolicy;
 use crate::domain::types::{BrokerId, LeaderEpoch, TopicId};
 use crate::kafka::cluster::{Cluster, ClusterOptions, PartitionMetadata, Side, TopicMetadata};
 use crate::kafka::contact::Contact;

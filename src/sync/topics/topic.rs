@@ -1,6 +1,6 @@
 //! How far one topic of a mirror is. Must not ask a cluster.
 
-use crate::domain::desired::{TopicEntry, TopicGate};
+use crate::domain::topics::desired::{TopicEntry, TopicGate};
 
 /// A topic of the mirror.
 pub(super) struct Topic {

@@ -1,4 +1,4 @@
-//! Removes the records that only the destination has from a topic that differs from its source. Must not decide when: `domain::recreate` does.
+//! Removes the records that only the destination has from a topic that differs from its source. Must not decide when: `domain::failback::recreate` does.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,7 +10,7 @@ use tracing::{info, warn};
 use super::rescue::{Which, save_records};
 use super::stage::Stage;
 use super::step_error::{StepError, unavailable};
-use crate::domain::state::DesiredState;
+use crate::domain::state_topic::state::DesiredState;
 use crate::domain::types::TopicId;
 use crate::removal::{self, Extent, Subject, Unknown};
 use crate::sync::rights::grant_all;

@@ -7,10 +7,10 @@ use tracing::error;
 
 use super::stage::Stage;
 use super::step_error::{StepError, unavailable};
-use crate::domain::recreate::{OnDivergence, Repair, divergence, present_reason};
+use crate::domain::failback::recreate::{OnDivergence, Repair, divergence, present_reason};
 use crate::domain::shard::PartitionWrite;
-use crate::domain::state::PartitionState;
-use crate::domain::state_log::{Divergence, MirrorPartition, PartitionValue};
+use crate::domain::state_topic::state::PartitionState;
+use crate::domain::state_topic::values::{Divergence, MirrorPartition, PartitionValue};
 use crate::domain::types::TopicId;
 
 impl Stage {

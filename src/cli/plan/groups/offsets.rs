@@ -10,10 +10,10 @@ use crate::cli::plan::rows::{Action, Row};
 use crate::cli::survey::topics::MirrorTopics;
 use crate::cli::survey::{Pair, Reached};
 use crate::domain::error_chain::chain;
-use crate::domain::group_records::{
+use crate::domain::groups::{OffsetVerdict, offset_verdict};
+use crate::domain::state_topic::group_records::{
     Ends, GroupRecords, all_commits, inherited_topics, keep_lower, own_commits,
 };
-use crate::domain::groups::{OffsetVerdict, offset_verdict};
 use crate::domain::types::{BrokerId, TopicPartition};
 use crate::kafka::cluster::Lane;
 use crate::kafka::group_offsets::{

@@ -7,7 +7,7 @@ use tokio::time::{Instant, sleep};
 
 use super::log::Content;
 use super::{World, warnings};
-use crate::domain::state::PartitionState;
+use crate::domain::state_topic::state::PartitionState;
 use crate::kafka::cluster::Side;
 
 /// Within this time a partition reaches the wanted state, once nothing disturbs.
@@ -15,7 +15,7 @@ const SETTLED: Duration = Duration::from_secs(600);
 
 /// The only reasons for which the copy may differ from the source.
 #[derive(Default)]
-pub(super) struct Excuses {
+pub(super) struct Exceptions {
     /// The source's log started here when the mirror began.
     pub(super) prefix_end: i64,
     /// The stop came before the first MIRRORING. If the stop is disturbed, the prefix can stay, as `docs/mirroring.md` says.
@@ -31,7 +31,7 @@ pub(super) struct Excuses {
 impl World {
     /// True if the copy has a record that the source has lost.
     fn has_diverged(&self) -> bool {
-        self.excuses
+        self.exceptions
             .lost_tail
             .first_key_value()
             .is_some_and(|(offset, lost)| {
@@ -51,6 +51,12 @@ impl World {
         }
         let (source, destination) = (self.source.state(), self.destination.state());
         let (from, to) = (&source.log, &destination.log);
+        let mut neighbours = source.neighbours.iter().zip(&destination.neighbours);
+        if wanted == PartitionState::Mirroring
+            && neighbours.any(|(from, to)| from.end() != to.high_watermark)
+        {
+            return Some("another partition lacks records".to_owned());
+        }
         let more = to.high_watermark - from.end();
         let is_whole = match wanted {
             // A pause begins wherever the copy is.
@@ -58,7 +64,7 @@ impl World {
             PartitionState::Failed => found.has_failed_for_good(),
             // Each process that works on a stop may leave a control record behind the copy.
             PartitionState::Stopped => {
-                to.high_watermark > self.excuses.given_up_from.unwrap_or_else(|| from.end())
+                to.high_watermark > self.exceptions.given_up_from.unwrap_or_else(|| from.end())
             }
             _ => more == 0 && to.start >= from.start,
         };
@@ -96,8 +102,8 @@ impl World {
         let (lines, story) = (warnings::take(), &self.story);
         let is_logged = lines.iter().any(|line| {
             let end = line.get("mirrored_end_offset");
-            end.is_some_and(|end| end.parse::<i64>().unwrap() <= *missing)
-                || line.contains_key("producer_ids")
+            let counts = end.is_some_and(|end| end.parse::<i64>().unwrap() <= *missing);
+            (counts || line.contains_key("producer_ids")) && line["partition"] == "0"
         });
         assert!(is_logged, "no WARN counts {missing}: {lines:?}\n{story}");
     }
@@ -127,37 +133,45 @@ impl World {
         let has_diverged = self.has_diverged();
         let (source, destination) = (self.source.state(), self.destination.state());
         let (mut seen, copied) = (source.log.visible(), destination.log.visible());
-        let (excuses, story) = (&self.excuses, &self.story);
+        let (exceptions, story) = (&self.exceptions, &self.story);
+        for (from, to) in source.neighbours.iter().zip(&destination.neighbours) {
+            let (seen, copied) = (from.visible(), to.visible());
+            let is_prefix = seen.iter().take(copied.len()).eq(&copied);
+            assert!(
+                is_prefix,
+                "another partition has {copied:?}, the source {seen:?}\n{story}"
+            );
+        }
         if has_diverged {
             // No record of the new log may follow a record of the lost log.
-            seen.retain(|offset, _| Some(offset) < excuses.lost_tail.keys().next());
-            seen.extend(excuses.lost_tail.clone());
+            seen.retain(|offset, _| Some(offset) < exceptions.lost_tail.keys().next());
+            seen.extend(exceptions.lost_tail.clone());
         }
-        let mut gaps = excuses.noted_gaps.clone();
+        let mut gaps = exceptions.noted_gaps.clone();
         gaps.extend(self.recorded().doubts.gap);
         assert!(
-            gaps.iter().all(|(from, _)| *from >= excuses.prefix_end),
+            gaps.iter().all(|(from, _)| *from >= exceptions.prefix_end),
             "the prefix was taken for a gap: {gaps:?}\n{story}"
         );
         for offset in 0..destination.log.end() {
             let (seen, copied) = (seen.get(&offset), copied.get(&offset));
             let is_removed = offset < source.log.start;
-            let is_excused = match copied {
+            let is_excepted = match copied {
                 None => {
                     let is_said = gaps
                         .iter()
                         .any(|(from, end)| (*from..*end).contains(&offset));
                     is_removed && is_said
-                        || excuses.given_up_from.is_some_and(|from| offset >= from)
+                        || exceptions.given_up_from.is_some_and(|from| offset >= from)
                 }
                 // Only the records of a prefix have no value.
                 Some((_, _, None)) => {
-                    is_removed && (offset < destination.log.start || excuses.may_keep_prefix)
+                    is_removed && (offset < destination.log.start || exceptions.may_keep_prefix)
                 }
                 Some(_) => false,
             };
             assert!(
-                seen == copied || is_excused,
+                seen == copied || is_excepted,
                 "offset {offset} has {copied:?}, the source {seen:?}; gaps: {gaps:?}\n{story}"
             );
         }

@@ -4,7 +4,7 @@
 
 use thiserror::Error;
 
-use super::aborted::Aborted;
+use crate::domain::records::aborted::Aborted;
 use crate::domain::types::{BatchHeader, LeaderEpoch};
 
 /// One batch of a Fetch answer.

@@ -4,7 +4,7 @@
 use std::cmp::Reverse;
 use std::collections::HashSet;
 
-use super::types::{BatchHeader, ProducerId};
+use crate::domain::types::{BatchHeader, ProducerId};
 
 /// The aborted transactions of one answer. Pass all its batches in order.
 #[derive(Debug, Default)]

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use thiserror::Error;
 
-use crate::domain::round::Fact;
+use crate::domain::state_topic::round::Fact;
 use crate::domain::types::ProducerId;
 
 /// Number of offsets to compare at the end of a destination log when a partition resumes.
@@ -33,7 +33,7 @@ pub struct Shared {
     pub below: i64,
     /// The newest round copied the destination to the source.
     pub from_destination: bool,
-    /// The newest round between both topics. See [`history`](super::history).
+    /// The newest round between both topics. See [`history`](crate::domain::failback::history).
     pub fact: Option<Fact>,
     /// The mirror has compared the destination's log up to this offset, and is its only writer from there on.
     pub adopted_below: Option<i64>,

@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::silence::{RECORDS, SILENT};
-use super::state::PartitionState;
-use super::state_log::Addition;
+use crate::domain::failover::source_liveness::{RECORDS, SILENT};
+use crate::domain::state_topic::state::PartitionState;
+use crate::domain::state_topic::values::Addition;
 
 /// A source whose listings fail is gone after this time without any response.
 pub(crate) const UNHEARD: Duration = Duration::from_secs(1);

@@ -1,4 +1,4 @@
-//! Mirrors against clusters in memory, over many random schedules: brokers die, leaders move, answers are lost, late or empty, retention
+//! Mirrors against clusters in memory, over many random schedules: brokers die or freeze, leaders move, responses are lost, late or empty, retention
 //! runs, processes freeze, die and come back, two of them overlap, and an operator pauses, resumes and stops. The copy never differs from
 //! what consumers of the source see, and once nothing disturbs any more, the partition reaches what the operator wants.
 //!
@@ -25,19 +25,19 @@ use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 use tokio::time::{Instant, sleep, timeout};
 
-use self::kafka::{BROKERS, Kafka, Weather};
+use self::kafka::{BROKERS, Faults, Kafka};
 use self::process::{Process, States, key};
-use self::promises::Excuses;
+use self::promises::Exceptions;
 use crate::coordinator::Handle;
 use crate::domain::shard::{PartitionWrite, TopicChange};
-use crate::domain::state::PartitionState;
-use crate::domain::state_log::{Doubts, PartitionValue, TopicValue};
+use crate::domain::state_topic::state::PartitionState;
+use crate::domain::state_topic::values::{DataLoss, PartitionValue, TopicValue};
 use crate::domain::types::ProducerId;
 use crate::kafka::cluster::Side;
 use crate::metrics::Metrics;
 
 struct World {
-    dice: StdRng,
+    rng: StdRng,
     source: Kafka,
     destination: Kafka,
     states: Arc<States>,
@@ -45,7 +45,7 @@ struct World {
     processes: Vec<Process>,
     /// The process that the group gives the partition.
     owner: usize,
-    excuses: Excuses,
+    exceptions: Exceptions,
     begun: Instant,
     story: String,
 }
@@ -53,14 +53,15 @@ struct World {
 impl World {
     async fn new(seed: u64) -> Self {
         warnings::take();
-        let mut dice = StdRng::seed_from_u64(seed);
-        let source = Kafka::new(Side::Source, dice.random());
-        let destination = Kafka::new(Side::Destination, dice.random());
+        let mut rng = StdRng::seed_from_u64(seed);
+        let neighbours = [0, 0, 1, 2][rng.random_range(0..4)];
+        let source = Kafka::new(Side::Source, neighbours, rng.random());
+        let destination = Kafka::new(Side::Destination, neighbours, rng.random());
         let states = Arc::new(States::default());
         let mut processes = Vec::new();
         for _ in 0..2 {
-            let fate = StdRng::seed_from_u64(dice.random());
-            processes.push(Process::start(&source, &destination, &states, fate));
+            let rng = StdRng::seed_from_u64(rng.random());
+            processes.push(Process::start(&source, &destination, &states, rng));
         }
         let operator = states
             .topic
@@ -69,7 +70,7 @@ impl World {
         let remembered = operator.remember_mirror(Arc::clone(&mirror), "source".into(), false, 1);
         remembered.await.unwrap();
         // The partition may have been added to a topic that consumers read.
-        let is_added = dice.random_ratio(1, 4);
+        let is_added = rng.random_ratio(1, 4);
         let topic = TopicValue {
             first_partitions: Some(i32::from(!is_added)),
             restored_configs: vec![("retention.ms".into(), None)],
@@ -80,18 +81,18 @@ impl World {
         let name = key().partition.topic;
         operator.remember_topic(mirror, name, topic).await.unwrap();
         let mut world = Self {
-            dice,
+            rng,
             source,
             destination,
             states,
             operator,
             processes,
             owner: 0,
-            excuses: Excuses::default(),
+            exceptions: Exceptions::default(),
             begun: Instant::now(),
             story: format!("seed {seed}\n"),
         };
-        for _ in 0..world.dice.random_range(0..8) {
+        for _ in 0..world.rng.random_range(0..8) {
             world.write();
         }
         if world.chance(30) {
@@ -99,19 +100,19 @@ impl World {
             world.retain();
         }
         if !is_added {
-            world.excuses.prefix_end = world.source.state().log.start;
+            world.exceptions.prefix_end = world.source.state().log.start;
         }
-        world.processes[0].give(true);
+        world.processes[0].assign(true);
         world
     }
 
     fn chance(&mut self, percent: u32) -> bool {
-        self.dice.random_range(0..100) < percent
+        self.rng.random_range(0..100) < percent
     }
 
     /// Less than `most` milliseconds pass.
     async fn pause(&mut self, most: u64) {
-        sleep(Duration::from_millis(self.dice.random_range(0..most))).await;
+        sleep(Duration::from_millis(self.rng.random_range(0..most))).await;
     }
 
     fn note(&mut self, words: impl AsRef<str>) {
@@ -123,12 +124,16 @@ impl World {
     fn write(&mut self) {
         let by = self
             .chance(40)
-            .then(|| ProducerId(self.dice.random_range(1..4)));
+            .then(|| ProducerId(self.rng.random_range(1..4)));
         let (ends, commits) = (self.chance(50), self.chance(60));
-        let count = self.dice.random_range(1..6);
+        let count = self.rng.random_range(1..6);
         let hole = if self.chance(30) { count / 2 } else { count };
+        let is_shared = self.chance(60);
         let end = self.source.change(|state| {
             let epoch = state.epoch;
+            for log in state.neighbours.iter_mut().filter(|_| is_shared) {
+                log.write(epoch, count, |delta| delta != hole, None);
+            }
             match by {
                 Some(by) if ends && state.log.open.contains_key(&by) => {
                     state.log.end_transaction(epoch, by, commits);
@@ -142,7 +147,7 @@ impl World {
 
     /// An application writes outside of transactions, and followers have the records at once.
     fn write_plain(&mut self) {
-        let count = self.dice.random_range(1..6);
+        let count = self.rng.random_range(1..6);
         let end = self.source.change(|state| {
             state.log.write(state.epoch, count, |_| true, None);
             state.log.high_watermark = state.log.end();
@@ -153,7 +158,7 @@ impl World {
 
     /// Retention removes records from the source.
     fn retain(&mut self) {
-        let most = self.dice.random_range(0..=100);
+        let most = self.rng.random_range(0..=100);
         self.remove(most);
     }
 
@@ -181,9 +186,9 @@ impl World {
         self.thaw(owner);
     }
 
-    fn weather(&mut self) -> Weather {
-        let mut percent = |most| self.dice.random_range(0..=most);
-        Weather {
+    fn faults(&mut self) -> Faults {
+        let mut percent = |most| self.rng.random_range(0..=most);
+        Faults {
             closed: percent(6),
             lost: percent(6),
             late: percent(4),
@@ -197,13 +202,13 @@ impl World {
 
     /// Something happens to a cluster.
     fn disturb(&mut self, cluster: &Kafka, side: Side) {
-        match self.dice.random_range(0..5) {
+        match self.rng.random_range(0..6) {
             0 => {
                 self.note(format!("another broker leads at the {side}"));
                 cluster.elect();
             }
             1 => {
-                let broker = BROKERS[self.dice.random_range(0..2)];
+                let broker = BROKERS[self.rng.random_range(0..2)];
                 self.note(format!("broker {broker} of the {side} dies"));
                 cluster.kill(broker);
             }
@@ -211,21 +216,31 @@ impl World {
                 self.note(format!("all brokers of the {side} are back"));
                 cluster.revive();
             }
-            _ => {
-                let mut weather = self.weather();
-                if side == Side::Destination && self.chance(50) {
-                    weather.deposed = self.dice.random_range(0..30);
+            4 if side == Side::Destination => {
+                let (frozen, is_replaced) = (cluster.state().leader, self.chance(50));
+                self.note(format!(
+                    "broker {frozen:?} of the {side} is frozen; another broker leads: {is_replaced}"
+                ));
+                cluster.change(|state| state.frozen = frozen);
+                if is_replaced {
+                    cluster.elect();
                 }
-                self.note(format!("{side}: {weather:?}"));
-                cluster.change(|state| state.weather = weather);
+            }
+            _ => {
+                let mut faults = self.faults();
+                if side == Side::Destination && self.chance(50) {
+                    faults.deposed = self.rng.random_range(0..30);
+                }
+                self.note(format!("{side}: {faults:?}"));
+                cluster.change(|state| state.faults = faults);
             }
         }
     }
 
     /// Something happens to a process.
-    async fn shake(&mut self) {
-        let at = self.dice.random_range(0..2);
-        match self.dice.random_range(0..7) {
+    async fn disturb_process(&mut self) {
+        let at = self.rng.random_range(0..2);
+        match self.rng.random_range(0..7) {
             0 => self.restart(at),
             1 => {
                 self.note(format!("process {at} is frozen"));
@@ -234,8 +249,8 @@ impl World {
             2 => self.thaw(at),
             3 => {
                 self.note("the group changes its mind");
-                let pause = Duration::from_millis(self.dice.random_range(0..60));
-                self.processes[self.owner].waver(pause).await;
+                let pause = Duration::from_millis(self.rng.random_range(0..60));
+                self.processes[self.owner].revoke_and_return(pause).await;
             }
             4 => self.lose_lease(),
             _ => self.hand_over().await,
@@ -244,11 +259,11 @@ impl World {
 
     fn restart(&mut self, at: usize) {
         self.note(format!("process {at} is killed and started again"));
-        let fate = StdRng::seed_from_u64(self.dice.random());
-        let new = Process::start(&self.source, &self.destination, &self.states, fate);
+        let rng = StdRng::seed_from_u64(self.rng.random());
+        let new = Process::start(&self.source, &self.destination, &self.states, rng);
         self.only_owners_wrote();
         drop(std::mem::replace(&mut self.processes[at], new));
-        self.processes[at].give(at == self.owner);
+        self.processes[at].assign(at == self.owner);
     }
 
     fn lose_lease(&mut self) {
@@ -256,27 +271,25 @@ impl World {
         self.processes[self.owner].lose_lease();
     }
 
-    fn trouble_states(&mut self, is_troubled: bool) {
-        self.note(format!("the state topic is troubled: {is_troubled}"));
-        self.states
-            .is_troubled
-            .store(is_troubled, Ordering::Relaxed);
+    fn slow_down_states(&mut self, is_slow: bool) {
+        self.note(format!("the state topic is troubled: {is_slow}"));
+        self.states.is_slow.store(is_slow, Ordering::Relaxed);
     }
 
     /// The destination refuses batches for a while, so the partition fails and is tried again.
     async fn deny(&mut self) {
         self.note("the destination refuses batches");
-        self.destination.change(|state| state.weather.denied = 100);
+        self.destination.change(|state| state.faults.denied = 100);
         self.write();
         self.pause(1_000).await;
-        self.destination.change(|state| state.weather.denied = 0);
+        self.destination.change(|state| state.faults.denied = 0);
     }
 
     fn thaw(&mut self, at: usize) {
         if self.processes[at].freeze(false) {
             self.note(format!("process {at} goes on"));
         }
-        self.processes[at].give(at == self.owner);
+        self.processes[at].assign(at == self.owner);
     }
 
     /// The group gives the partition to the other process: once the owner has released it, or when the owner's session has ended.
@@ -296,13 +309,13 @@ impl World {
     fn rebalance(&mut self, owner: usize) {
         self.states.topic.rebalance();
         self.owner = owner;
-        self.processes[owner].give(true);
+        self.processes[owner].assign(true);
     }
 
     /// The destination's leader is deposed again and again while small transactions are copied.
     async fn depose(&mut self) {
         self.note("the destination's leader is deposed and returns");
-        self.destination.change(|state| state.weather.deposed = 40);
+        self.destination.change(|state| state.faults.deposed = 40);
         for _ in 0..6 {
             self.source.change(|state| {
                 let by = ProducerId(9);
@@ -311,12 +324,12 @@ impl World {
             });
             self.pause(1_500).await;
         }
-        self.destination.change(|state| state.weather.deposed = 0);
+        self.destination.change(|state| state.faults.deposed = 0);
     }
 
     /// The owner is frozen for longer than its session. The other process copies and removes records meanwhile. The former owner wakes
     /// up, and needs some time to join again.
-    async fn oversleep(&mut self) {
+    async fn freeze_beyond_session(&mut self) {
         let (from, to) = (self.owner, 1 - self.owner);
         self.note(format!("process {from} is frozen beyond its session"));
         self.processes[from].freeze(true);
@@ -341,10 +354,10 @@ impl World {
     async fn order(&mut self, change: TopicChange) {
         self.note(format!("the operator says {change:?}"));
         let (mirror, topic) = (key().mirror, key().partition.topic);
-        let answer = self
+        let respond = self
             .operator
             .change_topics(mirror, vec![topic], change, None, false);
-        for refusal in answer.await.unwrap() {
+        for refusal in respond.await.unwrap() {
             refusal.unwrap();
         }
     }
@@ -353,13 +366,13 @@ impl World {
     async fn recover(&mut self) {
         self.note("the operator says recover");
         let found = self.recorded();
-        self.excuses.noted_gaps.extend(found.doubts.gap);
+        self.exceptions.noted_gaps.extend(found.doubts.gap);
         let failed = found.state == PartitionState::Failed;
         let write = PartitionWrite {
             state: failed.then_some(found.previous_state.retried_as()),
             expected_state_epoch: Some(found.state_epoch),
             retry_attempt: failed.then_some(0),
-            doubts: Some(Doubts::default()),
+            doubts: Some(DataLoss::default()),
             ..PartitionWrite::default()
         };
         let _refused = self
@@ -369,10 +382,10 @@ impl World {
     }
 
     /// An operator's `recover` overtakes some of the next writes of the owner. If it clears a gap, the coordinator refuses the write.
-    async fn meddle(&mut self) {
+    async fn recover_during_writes(&mut self) {
         for _ in 0..4 {
-            let asked = timeout(Duration::from_secs(2), self.states.asked.notified());
-            if asked.await.is_err() {
+            let request = timeout(Duration::from_secs(2), self.states.request.notified());
+            if request.await.is_err() {
                 return;
             }
             if self.chance(50) {
@@ -383,7 +396,7 @@ impl World {
 
     /// Retention overtakes the copy again and again while gaps are slow to be recorded.
     async fn outrun(&mut self) {
-        self.trouble_states(true);
+        self.slow_down_states(true);
         for _ in 0..3 {
             // An open transaction would hold retention back.
             self.overtake(Self::write_plain).await;
@@ -391,11 +404,11 @@ impl World {
         }
     }
 
-    async fn disorder(&mut self, steps: u32, with_source: bool) {
+    async fn inject_faults(&mut self, steps: u32, with_source: bool) {
         for _ in 0..steps {
             let pause = if self.chance(20) { 6_000 } else { 300 };
             self.pause(pause).await;
-            match self.dice.random_range(0..10) {
+            match self.rng.random_range(0..10) {
                 0..3 => self.write(),
                 3 if with_source && self.chance(30) => self.overtake(Self::write).await,
                 3 if with_source => self.retain(),
@@ -408,7 +421,7 @@ impl World {
                     self.disturb(&destination, Side::Destination);
                 }
                 8 if self.chance(20) => self.recover().await,
-                8 if with_source && self.chance(15) => self.oversleep().await,
+                8 if with_source && self.chance(15) => self.freeze_beyond_session().await,
                 8 if with_source && self.chance(15) => self.depose().await,
                 9 if with_source && self.chance(20) => self.deny().await,
                 9 if with_source && self.chance(20) => self.outrun().await,
@@ -420,17 +433,17 @@ impl World {
                     };
                     self.order(change).await;
                 }
-                _ => self.shake().await,
+                _ => self.disturb_process().await,
             }
         }
     }
 
     /// Nothing disturbs the destination and the processes any more.
     fn calm_here(&mut self) {
-        self.trouble_states(false);
+        self.slow_down_states(false);
         self.destination.revive();
         self.destination
-            .change(|state| state.weather = Weather::default());
+            .change(|state| state.faults = Faults::default());
         for at in 0..2 {
             self.thaw(at);
         }
@@ -440,8 +453,7 @@ impl World {
     /// Nothing disturbs any more, and every transaction is decided.
     fn calm(&mut self) {
         self.source.revive();
-        self.source
-            .change(|state| state.weather = Weather::default());
+        self.source.change(|state| state.faults = Faults::default());
         self.source.change(|state| {
             let (epoch, open) = (state.epoch, state.log.open.clone());
             for producer in open.into_keys() {
@@ -449,6 +461,12 @@ impl World {
             }
         });
         self.calm_here();
+    }
+
+    /// Identifies the requests to both clusters, and the last state.
+    fn digest(&self) -> u64 {
+        let state_epoch = self.recorded().state_epoch.unsigned_abs();
+        self.source.digest() ^ self.destination.digest() ^ u64::from(state_epoch)
     }
 
     fn recorded(&self) -> PartitionValue {

@@ -16,12 +16,12 @@ use super::backoff::Backoff;
 use super::cluster::{Cluster, Lane, Topics};
 use super::connection::Connection;
 use super::offsets::{OffsetKind, list_offsets};
-use super::random::random;
 pub use super::read_error::{ReadError, TransientError, may_pass};
-use crate::domain::aborted::Aborted;
+use crate::domain::records::aborted::Aborted;
 use crate::domain::types::{
     BatchHeader, BrokerId, LeaderEpoch, ProducerId, TopicId, TopicPartition,
 };
+use crate::host::random::random;
 use crate::wire::api::fetch::{FetchPartition, FetchRequest, FetchTopic, PartitionData};
 use crate::wire::batch::{BatchFault, Batches, RawBatch};
 use crate::wire::error_code::ErrorCode;

@@ -1,6 +1,5 @@
 //! The order of events: disorder, then an ending that chance alone would seldom reach. Must not decide what is right.
 
-use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
@@ -9,30 +8,23 @@ use tokio::time::sleep;
 
 use super::{World, warnings};
 use crate::domain::shard::TopicChange;
-use crate::domain::state::PartitionState;
+use crate::domain::state_topic::state::PartitionState;
+use crate::host::seeds;
 use crate::kafka::cluster::Side;
-use crate::kafka::random::seeded_runtime;
 
 /// Schedules of an ordinary run; `TRUEMIRROR_SCHEDULES` says another number.
 const SCHEDULES: u64 = 2_000;
 
-/// Schedules that have found faults. Every run without `TRUEMIRROR_SEED` repeats them.
-const ONCE_FAILED: [u64; 4] = [17_683, 36_496, 53_236, 59_196];
-
-/// A thread ends after this many failed schedules.
-const FAILURES: usize = 5;
-
-async fn schedule(seed: u64) {
-    let mut world = World::new(seed).await;
+async fn schedule(world: &mut World) {
     if world.chance(15) {
         // The stop comes before the partition is MIRRORING, or right after it.
         world.pause(900).await;
-        world.excuses.may_keep_prefix = world.recorded().state != PartitionState::Mirroring;
+        world.exceptions.may_keep_prefix = world.recorded().state != PartitionState::Mirroring;
         world.give_up_the_rest();
         return world.end(TopicChange::Stop).await;
     }
-    let steps = world.dice.random_range(0..24);
-    world.disorder(steps, true).await;
+    let steps = world.rng.random_range(0..24);
+    world.inject_faults(steps, true).await;
     world.heal().await;
     if world.chance(15) {
         // A new gap is joined with a recorded gap, which would hide its loss.
@@ -60,7 +52,7 @@ async fn schedule(seed: u64) {
     if world.chance(40) {
         world.lose_source().await;
     } else if change == TopicChange::Stop {
-        for _ in 0..world.dice.random_range(0..4) {
+        for _ in 0..world.rng.random_range(0..4) {
             world.write();
         }
         // A stop takes open transactions for aborted, and records that are not replicated are not the source's yet.
@@ -77,9 +69,9 @@ async fn schedule(seed: u64) {
 impl World {
     /// The disorder ends, and the copy catches up.
     async fn heal(&mut self) {
-        let was_troubled = self.states.is_troubled.load(Ordering::Relaxed);
+        let was_slow = self.states.is_slow.load(Ordering::Relaxed);
         self.calm();
-        if was_troubled {
+        if was_slow {
             // A slow write of a state may be on its way.
             sleep(Duration::from_secs(4)).await;
         }
@@ -116,12 +108,12 @@ impl World {
         if self.chance(50) {
             self.note("the destination's followers are slow, and its leader is deposed");
             self.destination
-                .change(|state| (state.weather.slow, state.weather.deposed) = (100, 30));
+                .change(|state| (state.faults.slow, state.faults.deposed) = (100, 30));
         }
     }
 
     fn give_up_the_rest(&mut self) {
-        self.excuses.given_up_from = Some(self.destination.state().log.high_watermark);
+        self.exceptions.given_up_from = Some(self.destination.state().log.high_watermark);
     }
 
     /// The source dies for good, often while a hole is being filled.
@@ -129,21 +121,21 @@ impl World {
         if self.chance(50) {
             self.note("control records get no answer");
             self.destination
-                .change(|state| state.weather.unconfirmed = 100);
+                .change(|state| state.faults.unconfirmed = 100);
             self.source
                 .change(|state| state.log.write(state.epoch, 3, |delta| delta > 1, None));
         } else {
-            let steps = self.dice.random_range(0..8);
-            self.disorder(steps, false).await;
+            let steps = self.rng.random_range(0..8);
+            self.inject_faults(steps, false).await;
         }
-        for _ in 0..self.dice.random_range(0..8) {
+        for _ in 0..self.rng.random_range(0..8) {
             self.write();
         }
         self.pause(1_000).await;
         self.note("the source dies");
         self.source.die();
         self.destination
-            .change(|state| state.weather.unconfirmed = 0);
+            .change(|state| state.faults.unconfirmed = 0);
         self.give_up_the_rest();
     }
 
@@ -156,13 +148,13 @@ impl World {
             self.note("the destination dies");
             self.destination.die();
         }
-        for _ in 0..self.dice.random_range(1..3) {
+        for _ in 0..self.rng.random_range(1..3) {
             self.write_plain();
             self.pause(300).await;
         }
         self.note(format!("the source loses its records from {end} on"));
         let is_election = self.chance(50);
-        self.excuses.lost_tail = self.source.change(|state| {
+        self.exceptions.lost_tail = self.source.change(|state| {
             let lost = state.log.visible().split_off(&end);
             state.log.truncate(end);
             state.has_lost_epochs = !is_election;
@@ -171,7 +163,7 @@ impl World {
         if is_election {
             self.note("another broker leads at the source");
             self.source.elect();
-            for _ in 0..self.dice.random_range(0..3) {
+            for _ in 0..self.rng.random_range(0..3) {
                 self.write_plain();
             }
         }
@@ -190,14 +182,14 @@ impl World {
         }
         self.order(change).await;
         if self.recorded().doubts.gap.is_some() && self.chance(70) {
-            self.meddle().await;
+            self.recover_during_writes().await;
         }
         // A new owner would hide that this owner stands still.
         let most = if self.chance(40) { 1 } else { 6 };
-        for _ in 0..self.dice.random_range(0..most) {
+        for _ in 0..self.rng.random_range(0..most) {
             self.pause(400).await;
             if self.chance(50) {
-                self.shake().await;
+                self.disturb_process().await;
             } else {
                 let destination = self.destination.clone();
                 self.disturb(&destination, Side::Destination);
@@ -210,36 +202,27 @@ impl World {
     }
 }
 
+/// Runs a schedule. Returns the digest of its requests.
+fn simulate(seed: u64) -> Result<u64, String> {
+    let _collecting = warnings::collect();
+    seeds::run(seed, async {
+        let mut world = World::new(seed).await;
+        schedule(&mut world).await;
+        world.digest()
+    })
+}
+
 #[test]
-fn a_copy_never_differs_and_every_partition_reaches_what_is_wanted() {
-    let number = |name| std::env::var(name).ok().and_then(|text| text.parse().ok());
-    let (first, again) = match number("TRUEMIRROR_SEED") {
-        Some(seed) => (seed, [].as_slice()),
-        None => (1, ONCE_FAILED.as_slice()),
-    };
-    let schedules = number("TRUEMIRROR_SCHEDULES").unwrap_or(SCHEDULES);
-    let fails = |seed: &u64| {
-        let runtime = seeded_runtime(*seed);
-        catch_unwind(AssertUnwindSafe(|| runtime.block_on(schedule(*seed)))).is_err()
-    };
-    let cores = std::thread::available_parallelism().unwrap().get();
-    let failed: Vec<u64> = std::thread::scope(|scope| {
-        let share = |core| {
-            let seeds = again.iter().copied().chain(first..first + schedules);
-            let seeds = seeds.skip(core).step_by(cores);
-            scope.spawn(move || {
-                let _collecting = warnings::collect();
-                seeds.filter(fails).take(FAILURES).collect::<Vec<_>>()
-            })
-        };
-        let threads: Vec<_> = (0..cores).map(share).collect();
-        threads
-            .into_iter()
-            .flat_map(|thread| thread.join().unwrap())
-            .collect()
+fn a_copy_never_differs_and_every_partition_reaches_its_desired_state() {
+    let seeds = seeds::from_env("TRUEMIRROR_SCHEDULES", SCHEDULES);
+    seeds::assert_all_pass(seeds, |seed| {
+        simulate(seed).map(|digest| println!("requests of seed {seed}: {digest:016x}"))
     });
-    assert!(
-        failed.is_empty(),
-        "repeat with TRUEMIRROR_SCHEDULES=1 and a TRUEMIRROR_SEED of {failed:?}"
-    );
+}
+
+#[test]
+fn a_seed_repeats_exactly() {
+    for seed in 0..20 {
+        assert_eq!(simulate(seed), simulate(seed), "seed {seed}");
+    }
 }

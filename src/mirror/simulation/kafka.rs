@@ -1,7 +1,8 @@
-//! A Kafka cluster in memory: two brokers, topic `t` with one partition, and the requests that a mirror sends. Brokers die, leaders move,
-//! answers are late or lost. Must not know what a mirror does with an answer.
+//! A Kafka cluster in memory: two brokers, topic `t` with up to three partitions on one leader, and the requests that a mirror sends. Brokers die or
+//! freeze, leaders move, responses are late or lost. Must not know how a mirror handles a response.
 
 use std::collections::BTreeSet;
+use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
@@ -67,7 +68,7 @@ pub(super) const BROKERS: [i32; 2] = [1, 2];
 
 /// What spoils answers, in percent of all requests.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Weather {
+pub(super) struct Faults {
     /// The connection is closed before the request is carried out.
     pub(super) closed: u32,
     /// The connection is closed after it was.
@@ -88,15 +89,23 @@ pub(super) struct Weather {
 
 #[derive(Debug)]
 pub(super) struct State {
+    /// Partition 0, which the faults of a log hit.
     pub(super) log: Log,
+    /// The other partitions. They share its fetcher and its lane.
+    pub(super) neighbours: Vec<Log>,
     pub(super) leader: Option<i32>,
     pub(super) epoch: LeaderEpoch,
     /// Brokers that answer.
     pub(super) alive: BTreeSet<i32>,
-    pub(super) weather: Weather,
+    /// A broker that accepts connections and reads no request. It handles them all when it goes on.
+    pub(super) frozen: Option<i32>,
+    pub(super) faults: Faults,
     /// A fetch beyond the end of the log is out of range, whatever its epoch is.
     pub(super) has_lost_epochs: bool,
-    dice: StdRng,
+    rng: StdRng,
+    /// The time, the broker and the bytes of each request.
+    requests: DefaultHasher,
+    started_at: Instant,
 }
 
 #[derive(Debug)]
@@ -115,7 +124,7 @@ struct Shared {
 pub(super) struct Kafka(Arc<Shared>);
 
 impl Kafka {
-    pub(super) fn new(side: Side, seed: u64) -> Self {
+    pub(super) fn new(side: Side, neighbours: usize, seed: u64) -> Self {
         let kafka = Self(Arc::new(Shared {
             side,
             topic_id: match side {
@@ -124,12 +133,16 @@ impl Kafka {
             },
             state: Mutex::new(State {
                 log: Log::default(),
+                neighbours: (0..neighbours).map(|_| Log::default()).collect(),
+                frozen: None,
+                requests: DefaultHasher::new(),
+                started_at: Instant::now(),
                 leader: Some(1),
                 epoch: LeaderEpoch(1),
                 alive: BROKERS.into(),
-                weather: Weather::default(),
+                faults: Faults::default(),
                 has_lost_epochs: false,
-                dice: StdRng::seed_from_u64(seed),
+                rng: StdRng::seed_from_u64(seed),
             }),
             changed: Notify::new(),
             breaks: watch::Sender::new(0),
@@ -159,22 +172,22 @@ impl Kafka {
     async fn replicate(self) {
         loop {
             let changed = self.0.changed.notified();
-            let is_behind = {
-                let state = self.state();
-                state.log.high_watermark < state.log.end()
-            };
+            let is_behind = self
+                .state()
+                .logs()
+                .any(|log| log.high_watermark < log.end());
             if !is_behind {
                 changed.await;
                 continue;
             }
             let pause = {
                 let mut state = self.state();
-                let is_slow = state.dice.random_range(0..100) < state.weather.slow;
+                let is_slow = state.rng.random_range(0..100) < state.faults.slow;
                 let pause = if is_slow { 800..4_000 } else { 1..60 };
-                state.dice.random_range(pause)
+                state.rng.random_range(pause)
             };
             sleep(Duration::from_millis(pause)).await;
-            self.change(|state| state.log.high_watermark = state.log.end());
+            self.change(|state| state.logs().for_each(|log| log.high_watermark = log.end()));
         }
     }
 
@@ -187,20 +200,21 @@ impl Kafka {
                 .or(state.leader)
                 .filter(|one| state.alive.contains(one));
             state.epoch = LeaderEpoch(state.epoch.0 + 1);
-            // The source loses nothing: that would be a divergence.
-            if self.0.side == Side::Source {
-                state.log.high_watermark = state.log.end();
+            for log in state.logs() {
+                // The source loses nothing: that would be a divergence.
+                if self.0.side == Side::Source {
+                    log.high_watermark = log.end();
+                }
+                log.truncate(log.high_watermark);
             }
-            let end = state.log.high_watermark;
-            state.log.truncate(end);
         });
     }
 
     fn maybe_depose(&self) {
         let is_deposed = {
             let mut state = self.state();
-            let (percent, log) = (state.weather.deposed, &state.log);
-            log.high_watermark < log.end() && state.dice.random_range(0..100) < percent
+            let (percent, log) = (state.faults.deposed, &state.log);
+            log.high_watermark < log.end() && state.rng.random_range(0..100) < percent
         };
         if is_deposed {
             self.elect();
@@ -229,12 +243,27 @@ impl Kafka {
 
     pub(super) fn revive(&self) {
         self.change(|state| {
-            state.alive = BROKERS.into();
+            (state.alive, state.frozen) = (BROKERS.into(), None);
             if state.leader.is_none() {
                 state.leader = Some(1);
                 state.epoch = LeaderEpoch(state.epoch.0 + 1);
             }
         });
+    }
+
+    /// Identifies the requests so far.
+    pub(super) fn digest(&self) -> u64 {
+        self.state().requests.finish()
+    }
+
+    async fn while_frozen(&self, broker: i32) {
+        loop {
+            let changed = self.0.changed.notified();
+            if self.state().frozen != Some(broker) {
+                return;
+            }
+            changed.await;
+        }
     }
 
     async fn serve(self, broker: i32, mut stream: DuplexStream) {
@@ -251,62 +280,71 @@ impl Kafka {
                 _ = breaks.changed() => None,
             };
             let Some(frame) = frame else { return };
+            {
+                let mut state = self.state();
+                let at = state.started_at.elapsed();
+                (at, broker, &frame).hash(&mut state.requests);
+            }
+            self.while_frozen(broker).await;
+            if breaks.has_changed().unwrap_or(true) {
+                return;
+            }
             let mut r = Reader::new(frame);
             let header = RequestHeader::decode(&mut r).unwrap();
-            let asked = Asked {
+            let request = Received {
                 header,
                 rest: r.rest(),
             };
             let (closed, lost, pause) = {
                 let mut state = self.state();
-                let weather = state.weather;
-                let mut chance = |percent: u32| state.dice.random_range(0..100) < percent;
-                let (closed, lost) = (chance(weather.closed), chance(weather.lost));
-                let is_marker = asked.header.api_key == WriteTxnMarkersRequest::API_KEY;
-                let is_unconfirmed = is_marker && chance(weather.unconfirmed);
+                let faults = state.faults;
+                let mut chance = |percent: u32| state.rng.random_range(0..100) < percent;
+                let (closed, lost) = (chance(faults.closed), chance(faults.lost));
+                let is_marker = request.header.api_key == WriteTxnMarkersRequest::API_KEY;
+                let is_unconfirmed = is_marker && chance(faults.unconfirmed);
                 let (lost, is_late) = (
                     lost || is_unconfirmed,
-                    is_unconfirmed || chance(weather.late),
+                    is_unconfirmed || chance(faults.late),
                 );
                 let pause = if is_late { 500..9_000 } else { 0..4 };
-                (closed, lost, state.dice.random_range(pause))
+                (closed, lost, state.rng.random_range(pause))
             };
-            let (side, api) = (self.0.side, asked.header.api_key);
+            let (side, api) = (self.0.side, request.header.api_key);
             trace!(%side, broker, api, closed, lost, pause, "request");
             if closed {
                 return;
             }
             self.maybe_depose();
-            let answer = self.answer(broker, &asked).await;
+            let response = self.respond(broker, &request).await;
             sleep(Duration::from_millis(pause)).await;
             let is_dead = breaks.has_changed().unwrap_or(true);
-            if lost || is_dead || stream.write_all(&answer).await.is_err() {
+            if lost || is_dead || stream.write_all(&response).await.is_err() {
                 return;
             }
         }
     }
 
-    async fn answer(&self, broker: i32, asked: &Asked) -> Bytes {
-        match asked.header.api_key {
-            ApiVersionsRequest::API_KEY => asked.answer::<ApiVersionsRequest>(&versions()),
-            MetadataRequest::API_KEY => asked.answer::<MetadataRequest>(&self.metadata()),
-            DescribeConfigsRequest::API_KEY => asked.reply(configs),
-            ListOffsetsRequest::API_KEY => asked.reply(|body| self.offsets(broker, body)),
-            DescribeProducersRequest::API_KEY => {
-                asked.reply(|_: DescribeProducersRequest| self.producers(broker))
+    async fn respond(&self, broker: i32, request: &Received) -> Bytes {
+        match request.header.api_key {
+            ApiVersionsRequest::API_KEY => request.respond::<ApiVersionsRequest>(&versions()),
+            MetadataRequest::API_KEY => request.respond::<MetadataRequest>(&self.metadata()),
+            DescribeConfigsRequest::API_KEY => request.reply(configs),
+            ListOffsetsRequest::API_KEY => request.reply(|body| self.offsets(broker, body)),
+            DescribeProducersRequest::API_KEY => request.reply(|body| self.producers(broker, body)),
+            DeleteRecordsRequest::API_KEY => {
+                request.reply(|body| self.delete_records(broker, body))
             }
-            DeleteRecordsRequest::API_KEY => asked.reply(|body| self.delete_records(broker, body)),
             FetchRequest::API_KEY => {
-                let response = self.fetch(broker, asked.body()).await;
-                asked.answer::<FetchRequest>(&response)
+                let response = self.fetch(broker, request.body()).await;
+                request.respond::<FetchRequest>(&response)
             }
             ProduceRequest::API_KEY => {
-                let response = self.produce(broker, asked.body()).await;
-                asked.answer::<ProduceRequest>(&response)
+                let response = self.produce(broker, request.body()).await;
+                request.respond::<ProduceRequest>(&response)
             }
             WriteTxnMarkersRequest::API_KEY => {
-                let response = self.mark(broker, asked.body()).await;
-                asked.answer::<WriteTxnMarkersRequest>(&response)
+                let response = self.mark(broker, request.body()).await;
+                request.respond::<WriteTxnMarkersRequest>(&response)
             }
             other => panic!("the model does not know API {other}"),
         }
@@ -324,14 +362,22 @@ impl Kafka {
                 .with_host("model".into())
                 .with_port(*id)
         });
-        let partition = MetadataResponsePartition::default()
-            .with_error_code(error_code.0)
-            .with_leader_id(state.leader.unwrap_or(-1).into())
-            .with_leader_epoch(state.epoch.0);
+        let partition = |index| {
+            MetadataResponsePartition::default()
+                .with_partition_index(index)
+                .with_error_code(error_code.0)
+                .with_leader_id(state.leader.unwrap_or(-1).into())
+                .with_leader_epoch(state.epoch.0)
+        };
         let topic = MetadataResponseTopic::default()
             .with_name(Some(StrBytes::from("t").into()))
             .with_topic_id(uuid::Uuid::from_bytes(self.0.topic_id.0))
-            .with_partitions(vec![partition]);
+            .with_partitions(
+                (0..)
+                    .take(1 + state.neighbours.len())
+                    .map(partition)
+                    .collect(),
+            );
         MetadataResponse::default()
             .with_brokers(brokers.collect())
             .with_cluster_id(Some(self.0.side.to_string().into()))
@@ -339,75 +385,84 @@ impl Kafka {
     }
 
     fn offsets(&self, broker: i32, body: ListOffsetsRequest) -> ListOffsetsResponse {
-        let state = self.state();
-        let asked = &body.topics[0].partitions[0];
-        let error_code = state.refusal(broker, asked.current_leader_epoch);
-        let offset = match (asked.timestamp, body.replica_id, body.isolation_level) {
-            (-2, ..) => state.log.start,
-            (_, BrokerId(-1), 0) => state.log.high_watermark,
-            (_, BrokerId(-1), _) => state.log.last_stable(),
-            _ => state.log.end(),
-        };
-        let found = ListOffsetsPartitionResponse {
-            error_code,
-            offset: if error_code.is_none() { offset } else { -1 },
-            leader_epoch: state.epoch,
-            ..Default::default()
-        };
+        let mut state = self.state();
+        let partitions = body.topics[0].partitions.iter().map(|wanted| {
+            let error_code = state.refusal(broker, wanted.current_leader_epoch);
+            let log = state.log(wanted.partition_index);
+            let offset = match (wanted.timestamp, body.replica_id, body.isolation_level) {
+                (-2, ..) => log.start,
+                (_, BrokerId(-1), 0) => log.high_watermark,
+                (_, BrokerId(-1), _) => log.last_stable(),
+                _ => log.end(),
+            };
+            ListOffsetsPartitionResponse {
+                partition_index: wanted.partition_index,
+                error_code,
+                offset: if error_code.is_none() { offset } else { -1 },
+                leader_epoch: state.epoch,
+                ..Default::default()
+            }
+        });
         ListOffsetsResponse {
             topics: vec![ListOffsetsTopicResponse {
                 name: "t".into(),
-                partitions: vec![found],
+                partitions: partitions.collect(),
             }],
             ..Default::default()
         }
     }
 
-    fn producers(&self, broker: i32) -> DescribeProducersResponse {
-        let state = self.state();
-        let known = state.log.producers.iter();
-        let known = known.map(|(id, known)| ProducerState {
-            producer_id: *id,
-            producer_epoch: known.epoch.0.into(),
-            last_sequence: known.last_sequence.unwrap_or(-1),
-            last_timestamp: known.last_timestamp,
-            ..Default::default()
+    fn producers(&self, broker: i32, body: DescribeProducersRequest) -> DescribeProducersResponse {
+        let mut state = self.state();
+        let partitions = body.topics[0].partition_indexes.iter().map(|index| {
+            let error_code = state.refusal(broker, LeaderEpoch::NONE);
+            let known = state.log(*index).producers.iter();
+            let known = known.map(|(id, known)| ProducerState {
+                producer_id: *id,
+                producer_epoch: known.epoch.0.into(),
+                last_sequence: known.last_sequence.unwrap_or(-1),
+                last_timestamp: known.last_timestamp,
+                ..Default::default()
+            });
+            PartitionResponse {
+                partition_index: *index,
+                error_code,
+                active_producers: known.collect(),
+                ..Default::default()
+            }
         });
-        let found = PartitionResponse {
-            error_code: state.refusal(broker, LeaderEpoch::NONE),
-            active_producers: known.collect(),
-            ..Default::default()
-        };
         DescribeProducersResponse {
             topics: vec![TopicResponse {
                 name: "t".into(),
-                partitions: vec![found],
+                partitions: partitions.collect(),
             }],
             ..Default::default()
         }
     }
 
     fn delete_records(&self, broker: i32, body: DeleteRecordsRequest) -> DeleteRecordsResponse {
-        let offset = body.topics[0].partitions[0].offset;
-        let deleted = self.change(|state| {
-            let refusal = state.refusal(broker, LeaderEpoch::NONE);
-            let error_code = match refusal {
-                ErrorCode::NONE if offset > state.log.high_watermark => OFFSET_OUT_OF_RANGE,
-                refusal => refusal,
-            };
-            if error_code.is_none() {
-                state.log.start = state.log.start.max(offset);
-            }
-            DeleteRecordsPartitionResult {
-                low_watermark: state.log.start,
-                error_code,
-                ..Default::default()
-            }
+        let partitions = body.topics[0].partitions.iter().map(|wanted| {
+            self.change(|state| {
+                let refusal = state.refusal(broker, LeaderEpoch::NONE);
+                let log = state.log(wanted.partition_index);
+                let error_code = match refusal {
+                    ErrorCode::NONE if wanted.offset > log.high_watermark => OFFSET_OUT_OF_RANGE,
+                    refusal => refusal,
+                };
+                if error_code.is_none() {
+                    log.start = log.start.max(wanted.offset);
+                }
+                DeleteRecordsPartitionResult {
+                    partition_index: wanted.partition_index,
+                    low_watermark: log.start,
+                    error_code,
+                }
+            })
         });
         DeleteRecordsResponse {
             topics: vec![DeleteRecordsTopicResult {
                 name: "t".into(),
-                partitions: vec![deleted],
+                partitions: partitions.collect(),
             }],
             ..Default::default()
         }
@@ -419,23 +474,21 @@ impl Kafka {
         let wanted = body
             .topics
             .first()
-            .and_then(|topic| topic.partitions.first());
-        let Some(wanted) = wanted else {
-            sleep(Duration::from_millis(wait)).await;
-            return FetchResponse::default();
+            .map_or(&[][..], |topic| &topic.partitions);
+        let is_news = |found: &PartitionData| {
+            let has_records = found.records.as_ref().is_some_and(|all| !all.is_empty());
+            !found.error_code.is_none() || found.diverging_epoch.end_offset >= 0 || has_records
         };
-        let found = loop {
+        let partitions = loop {
             let changed = self.0.changed.notified();
-            let found = self
-                .state()
-                .fetched(broker, wanted, body.isolation_level > 0);
-            let is_news = !found.error_code.is_none()
-                || found.diverging_epoch.end_offset >= 0
-                || found
-                    .records
-                    .as_ref()
-                    .is_some_and(|records| !records.is_empty());
-            if is_news || timeout_at(until, changed).await.is_err() {
+            let found: Vec<_> = wanted
+                .iter()
+                .map(|wanted| {
+                    self.state()
+                        .fetched(broker, wanted, body.isolation_level > 0)
+                })
+                .collect();
+            if found.iter().any(is_news) || timeout_at(until, changed).await.is_err() {
                 trace!(side = %self.0.side, ?wanted, ?found, "fetched");
                 break found;
             }
@@ -444,46 +497,47 @@ impl Kafka {
             responses: vec![FetchableTopicResponse {
                 topic: "t".into(),
                 topic_id: self.0.topic_id,
-                partitions: vec![found],
+                partitions,
             }],
             ..Default::default()
         }
     }
 
     async fn produce(&self, broker: i32, body: ProduceRequest) -> ProduceResponse {
-        let mut records = body.topic_data[0].partition_data[0].records.clone();
-        let records = records.0.remove(0);
-        let mut answer = PartitionProduceResponse::default();
-        let appended = self.change(|state| {
-            let refusal = state.refusal(broker, LeaderEpoch::NONE);
-            refusal.ok()?;
-            if state.dice.random_range(0..100) < state.weather.denied {
-                return Err(DENIED);
+        let partitions = body.topic_data[0].partition_data.iter().map(|data| {
+            let appended = self.change(|state| {
+                state.refusal(broker, LeaderEpoch::NONE).ok()?;
+                if state.rng.random_range(0..100) < state.faults.denied {
+                    return Err(DENIED);
+                }
+                let (epoch, records) = (state.epoch, data.records.0[0].clone());
+                state.log(data.index).produce(epoch, records)
+            });
+            let (base_offset, is_repeated) = appended.unwrap_or((-1, false));
+            PartitionProduceResponse {
+                index: data.index,
+                error_code: appended.err().unwrap_or(ErrorCode::NONE),
+                base_offset,
+                log_append_time_ms: if is_repeated { 1_700_000_000_000 } else { -1 },
+                ..Default::default()
             }
-            let epoch = state.epoch;
-            let (base_offset, is_repeated) = state.log.produce(epoch, records)?;
-            Ok::<_, ErrorCode>((base_offset, is_repeated, state.log.end()))
         });
-        match appended {
-            Ok((base_offset, is_repeated, end)) => {
-                answer.base_offset = base_offset;
-                if is_repeated {
-                    answer.log_append_time_ms = 1_700_000_000_000;
-                }
-                if body.acks == -1 && !self.replicated(end, body.timeout_ms).await {
-                    answer.error_code = REQUEST_TIMED_OUT;
-                }
-            }
-            Err(code) => {
-                answer.error_code = code;
-                answer.base_offset = -1;
+        let mut partition_responses: Vec<_> = partitions.collect();
+        let is_appended = |one: &PartitionProduceResponse| one.error_code.is_none();
+        let waits = body.acks == -1 && partition_responses.iter().any(is_appended);
+        if waits && !self.replicated(body.timeout_ms).await {
+            for one in partition_responses
+                .iter_mut()
+                .filter(|one| is_appended(one))
+            {
+                one.error_code = REQUEST_TIMED_OUT;
             }
         }
         ProduceResponse {
             responses: vec![TopicProduceResponse {
                 name: "t".into(),
                 topic_id: self.0.topic_id,
-                partition_responses: vec![answer],
+                partition_responses,
             }],
             ..Default::default()
         }
@@ -492,15 +546,17 @@ impl Kafka {
     async fn mark(&self, broker: i32, body: WriteTxnMarkersRequest) -> WriteTxnMarkersResponse {
         let mut results = Vec::new();
         for marker in body.markers {
+            let partition_index = marker.topics[0].partition_indexes[0];
             let written = self.change(|state| {
-                let refusal = state.refusal(broker, LeaderEpoch::NONE);
-                refusal.ok()?;
+                state.refusal(broker, LeaderEpoch::NONE).ok()?;
                 let (epoch, by) = (state.epoch, marker.producer_id);
-                state.log.mark(epoch, by, marker.producer_epoch)
+                state
+                    .log(partition_index)
+                    .mark(epoch, by, marker.producer_epoch)
             });
             let result = WritableTxnMarkerPartitionResult {
+                partition_index,
                 error_code: written.err().unwrap_or(ErrorCode::NONE),
-                ..Default::default()
             };
             results.push(WritableTxnMarkerResult {
                 producer_id: marker.producer_id,
@@ -510,8 +566,7 @@ impl Kafka {
                 }],
             });
         }
-        let end = self.state().log.end();
-        if !self.replicated(end, 5_000).await {
+        if !self.replicated(5_000).await {
             for result in &mut results {
                 result.topics[0].partitions[0].error_code = REQUEST_TIMED_OUT;
             }
@@ -521,19 +576,24 @@ impl Kafka {
         WriteTxnMarkersResponse { markers: results }
     }
 
-    /// True once the log is replicated up to `end`; false if that takes too long, or if an election has removed the records.
-    async fn replicated(&self, end: i64, timeout_ms: i32) -> bool {
+    /// True once the logs are replicated up to their present ends; false if that takes too long, or after an election.
+    async fn replicated(&self, timeout_ms: i32) -> bool {
         let wait = Duration::from_millis(u64::try_from(timeout_ms).unwrap());
         let until = Instant::now() + wait;
         let epoch = self.state().epoch;
+        let ends: Vec<i64> = self.state().logs().map(|log| log.end()).collect();
         loop {
             let changed = self.0.changed.notified();
             {
-                let state = self.state();
+                let mut state = self.state();
                 if state.epoch != epoch {
                     return false;
                 }
-                if state.log.high_watermark >= end {
+                if state
+                    .logs()
+                    .zip(&ends)
+                    .all(|(log, end)| log.high_watermark >= *end)
+                {
                     return true;
                 }
             }
@@ -545,6 +605,14 @@ impl Kafka {
 }
 
 impl State {
+    fn logs(&mut self) -> impl Iterator<Item = &mut Log> {
+        std::iter::once(&mut self.log).chain(&mut self.neighbours)
+    }
+
+    fn log(&mut self, partition: i32) -> &mut Log {
+        self.logs().nth(partition.try_into().unwrap()).unwrap()
+    }
+
     fn refusal(&self, broker: i32, epoch: LeaderEpoch) -> ErrorCode {
         if self.leader != Some(broker) {
             NOT_LEADER
@@ -563,10 +631,18 @@ impl State {
         wanted: &FetchPartition,
         read_committed: bool,
     ) -> PartitionData {
-        let is_empty = self.dice.random_range(0..100) < self.weather.empty;
-        let log = &self.log;
+        let is_empty = self.rng.random_range(0..100) < self.faults.empty;
+        let error_code = self.refusal(broker, wanted.current_leader_epoch);
+        // A response with a single batch leaves a backlog.
+        let max_bytes = match self.rng.random_ratio(1, 4) {
+            true => 1,
+            false => usize::try_from(wanted.partition_max_bytes).unwrap(),
+        };
+        let has_lost_epochs = self.has_lost_epochs;
+        let log = self.log(wanted.partition);
         let mut found = PartitionData {
-            error_code: self.refusal(broker, wanted.current_leader_epoch),
+            partition_index: wanted.partition,
+            error_code,
             high_watermark: log.high_watermark,
             last_stable_offset: log.last_stable(),
             log_start_offset: log.start,
@@ -577,7 +653,7 @@ impl State {
             return found;
         }
         let from = wanted.fetch_offset;
-        if wanted.last_fetched_epoch != LeaderEpoch::NONE && !self.has_lost_epochs {
+        if wanted.last_fetched_epoch != LeaderEpoch::NONE && !has_lost_epochs {
             let (epoch, end_offset) = log.end_of(wanted.last_fetched_epoch);
             if epoch < wanted.last_fetched_epoch || end_offset < from {
                 found.diverging_epoch = EpochEndOffset { epoch, end_offset };
@@ -596,11 +672,6 @@ impl State {
         if is_empty || from >= readable {
             return found;
         }
-        // An answer with a single batch leaves a backlog.
-        let max_bytes = match self.dice.random_ratio(1, 4) {
-            true => 1,
-            false => usize::try_from(wanted.partition_max_bytes).unwrap(),
-        };
         let (records, end) = log.read(from..readable, max_bytes);
         found.records = Some(records);
         if read_committed {
@@ -638,26 +709,26 @@ impl Connect for Kafka {
 }
 
 /// One request as it came.
-struct Asked {
+struct Received {
     header: RequestHeader,
     rest: Bytes,
 }
 
-impl Asked {
+impl Received {
     fn body<R: Request>(&self) -> R {
         let mut r = Reader::new(self.rest.clone());
         self.header.decode_body(&mut r).unwrap()
     }
 
-    fn answer<R: Request>(&self, response: &R::Response) -> Bytes {
+    fn respond<R: Request>(&self, response: &R::Response) -> Bytes {
         let (version, id) = (self.header.version, self.header.correlation_id);
         let mut frame = encode_response::<R>(response, version, id).unwrap();
         let length = frame.len();
         frame.copy_to_bytes(length)
     }
 
-    fn reply<R: Request>(&self, answer: impl FnOnce(R) -> R::Response) -> Bytes {
-        self.answer::<R>(&answer(self.body()))
+    fn reply<R: Request>(&self, handle: impl FnOnce(R) -> R::Response) -> Bytes {
+        self.respond::<R>(&handle(self.body()))
     }
 }
 

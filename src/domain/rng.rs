@@ -3,10 +3,10 @@
 #![expect(clippy::as_conversions, reason = "test code over small numbers")]
 
 /// xorshift64*: small, seeded, and the same everywhere.
-pub(super) struct Dice(pub(super) u64);
+pub(super) struct Rng(pub(super) u64);
 
-impl Dice {
-    pub(super) fn roll(&mut self, sides: u64) -> u64 {
+impl Rng {
+    pub(super) fn below(&mut self, sides: u64) -> u64 {
         self.0 ^= self.0 >> 12;
         self.0 ^= self.0 << 25;
         self.0 ^= self.0 >> 27;
@@ -14,10 +14,10 @@ impl Dice {
     }
 
     pub(super) fn chance(&mut self, percent: u64) -> bool {
-        self.roll(100) < percent
+        self.below(100) < percent
     }
 
     pub(super) fn index(&mut self, len: usize) -> usize {
-        self.roll(len as u64) as usize
+        self.below(len as u64) as usize
     }
 }

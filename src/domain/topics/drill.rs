@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use super::rescue::shortened;
+use crate::domain::topics::rescue::shortened;
 
 /// How the names of all topics of drills begin.
 const PREFIX: &str = "truemirror-drill-";

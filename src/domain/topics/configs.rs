@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::domain::desired::{
+use crate::domain::topics::desired::{
     HeldRule, SourceConfigs, Values, Wanted, held_configs, missing_holds,
 };
 

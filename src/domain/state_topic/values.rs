@@ -6,11 +6,11 @@
 use std::fmt;
 use std::sync::Arc;
 
-use super::acls::AclRule;
-pub use super::group_records::{GroupKey, GroupValue, OwnCommits};
-use super::round::History;
-use super::state::{DesiredState, PartitionState};
-use super::types::{LeaderEpoch, TopicId, TopicPartition};
+use crate::domain::access::acls::AclRule;
+pub use crate::domain::state_topic::group_records::{GroupKey, GroupValue, OwnCommits};
+use crate::domain::state_topic::round::History;
+use crate::domain::state_topic::state::{DesiredState, PartitionState};
+use crate::domain::types::{LeaderEpoch, TopicId, TopicPartition};
 
 /// Required configs of the state topic.
 const CONFIGS: [(&str, &str); 2] = [
@@ -178,19 +178,19 @@ pub struct PartitionValue {
     /// For FAILED: the destination topic differs from its source, or is being recreated.
     pub divergence: Option<Divergence>,
     /// Possible losses of the copy, until an operator acknowledges them.
-    pub doubts: Doubts,
+    pub doubts: DataLoss,
 }
 
 /// Certain and possible losses of a copy. Offsets are the source's.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Doubts {
+pub struct DataLoss {
     /// The source removed records between these offsets before the copy. The end is exclusive.
     pub gap: Option<(i64, i64)>,
     /// The copy of a compacted topic may have missed deletions from this offset on.
     pub uncertain_from: Option<i64>,
 }
 
-impl Doubts {
+impl DataLoss {
     /// True if there are no losses.
     pub fn is_empty(&self) -> bool {
         *self == Self::default()
@@ -259,7 +259,7 @@ impl Default for PartitionValue {
             adopted_below: -1,
             producer_generation: 0,
             divergence: None,
-            doubts: Doubts::default(),
+            doubts: DataLoss::default(),
         }
     }
 }
@@ -280,7 +280,7 @@ pub struct TopicValue {
     /// The id of a destination topic that truemirror deletes and creates again.
     pub recreating: Option<TopicId>,
     /// The ACL that denies Write to the destination topic is ours, or truemirror is about to create it. See
-    /// [`read_only`](super::read_only).
+    /// [`read_only`](crate::domain::topics::read_only).
     pub write_denied: bool,
     /// The last sync of group offsets after the stop is complete. From then on truemirror leaves the offsets to the clients.
     pub last_round_made: bool,
@@ -448,6 +448,8 @@ pub struct StateRecord {
     /// The value; `None` removes the key.
     pub value: Option<StateValue>,
 }
+
+renamed!(Doubts = DataLoss);
 
 #[cfg(test)]
 mod tests {

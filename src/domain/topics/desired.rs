@@ -5,11 +5,11 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::drill::is_of_drill;
-use super::rescue::is_rescue_topic;
-use crate::domain::align::Shared;
-use crate::domain::state::PartitionState;
-use crate::domain::state_log::PartitionValue;
+use crate::domain::records::align::Shared;
+use crate::domain::state_topic::state::PartitionState;
+use crate::domain::state_topic::values::PartitionValue;
+use crate::domain::topics::drill::is_of_drill;
+use crate::domain::topics::rescue::is_rescue_topic;
 use crate::domain::types::{BrokerId, TopicId, TopicPartition};
 
 /// The topics of one mirror, for the data path.
@@ -411,7 +411,7 @@ pub fn missing_holds(
 
 /// Compares a known topic with a new metadata answer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Sight {
+pub enum TopicIdentity {
     /// The same topic.
     Same,
     /// The topic is missing for the first time. An answer can briefly lack a topic.
@@ -429,14 +429,16 @@ pub enum Sight {
 
 /// Compares the known topic id with the id in a metadata answer. `missed` is the number of previous answers in a row without the topic.
 /// Without topic ids, truemirror cannot detect a topic that was deleted and created again between two answers.
-pub fn sight(known: TopicId, found: Option<TopicId>, missed: u32) -> Sight {
+pub fn sight(known: TopicId, found: Option<TopicId>, missed: u32) -> TopicIdentity {
     match found {
-        None if missed == 0 => Sight::Missed,
-        None => Sight::Deleted,
-        Some(found) if found == known || found.is_zero() || known.is_zero() => Sight::Same,
-        Some(found) => Sight::Recreated { known, found },
+        None if missed == 0 => TopicIdentity::Missed,
+        None => TopicIdentity::Deleted,
+        Some(found) if found == known || found.is_zero() || known.is_zero() => TopicIdentity::Same,
+        Some(found) => TopicIdentity::Recreated { known, found },
     }
 }
+
+renamed!(Sight = TopicIdentity);
 
 #[cfg(test)]
 mod tests {
@@ -638,19 +640,19 @@ mod tests {
     #[test]
     fn a_topic_is_lost_when_it_is_missed_twice_or_is_another() {
         let (none, one, two) = (TopicId([0; 16]), TopicId([1; 16]), TopicId([2; 16]));
-        let recreated = Sight::Recreated {
+        let recreated = TopicIdentity::Recreated {
             known: one,
             found: two,
         };
         for (known, found, missed, wanted) in [
-            (one, Some(one), 0, Sight::Same),
-            (one, Some(one), 1, Sight::Same),
-            (one, None, 0, Sight::Missed),
-            (one, None, 1, Sight::Deleted),
-            (one, None, 2, Sight::Deleted),
+            (one, Some(one), 0, TopicIdentity::Same),
+            (one, Some(one), 1, TopicIdentity::Same),
+            (one, None, 0, TopicIdentity::Missed),
+            (one, None, 1, TopicIdentity::Deleted),
+            (one, None, 2, TopicIdentity::Deleted),
             (one, Some(two), 0, recreated),
-            (none, Some(two), 0, Sight::Same),
-            (one, Some(none), 0, Sight::Same),
+            (none, Some(two), 0, TopicIdentity::Same),
+            (one, Some(none), 0, TopicIdentity::Same),
         ] {
             assert_eq!(sight(known, found, missed), wanted);
         }

@@ -10,9 +10,9 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use super::acls::{AclRule, Operation, PatternType, Permission, ResourceType};
-use super::state::DesiredState;
-use super::state_log::TopicValue;
+use crate::domain::access::acls::{AclRule, Operation, PatternType, Permission, ResourceType};
+use crate::domain::state_topic::state::DesiredState;
+use crate::domain::state_topic::values::TopicValue;
 
 /// Protection against other writers (`mirror.read_only`).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -151,7 +151,7 @@ pub fn denied_of_cluster(allowed: i32) -> Vec<Operation> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::domain::acls;
+    use crate::domain::access::acls;
     use crate::domain::types::TopicId;
 
     #[test]

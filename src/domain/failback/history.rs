@@ -8,12 +8,12 @@
 //!      │ there before   │ written by the mirror    │ control records │ written by clients after the stop
 //! ```
 
-use super::align::Shared;
-use super::recreate::OnDivergence;
-pub use super::round::{Author, Fact, History};
-use super::state::PartitionState;
-use super::state_log::{LastMirrorEpochsValue, PartitionValue};
-use super::types::{LeaderEpoch, TopicId};
+use crate::domain::failback::recreate::OnDivergence;
+use crate::domain::records::align::Shared;
+pub use crate::domain::state_topic::round::{Author, Fact, History};
+use crate::domain::state_topic::state::PartitionState;
+use crate::domain::state_topic::values::{LastMirrorEpochsValue, PartitionValue};
+use crate::domain::types::{LeaderEpoch, TopicId};
 
 impl History {
     /// The round of a version that recorded only the log end of its stop. That version ended the log with one control record.

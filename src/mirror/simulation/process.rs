@@ -13,7 +13,7 @@ use tokio::time::{Instant, sleep};
 use super::kafka::Kafka;
 use super::witness::Witness;
 use crate::coordinator::InMemory;
-use crate::domain::state_log::MirrorPartition;
+use crate::domain::state_topic::values::MirrorPartition;
 use crate::domain::types::TopicPartition;
 use crate::kafka::cluster::{Cluster, ClusterOptions, Side, Topics};
 use crate::kafka::connect::Connect;
@@ -35,14 +35,15 @@ pub(super) fn key() -> MirrorPartition {
 pub(super) struct States {
     pub(super) topic: InMemory,
     /// Requests take seconds, and many fail.
-    pub(super) is_troubled: AtomicBool,
+    pub(super) is_slow: AtomicBool,
     /// A request of a process is on its way.
-    pub(super) asked: Notify,
+    pub(super) request: Notify,
 }
 
 /// Ends when it is dropped, as after a SIGKILL.
 pub(super) struct Process {
     pub(super) witness: Witness,
+    partitions: Vec<TopicPartition>,
     states: Arc<States>,
     group: GroupHandle,
     membership: watch::Sender<Arc<Membership>>,
@@ -58,19 +59,19 @@ impl Process {
         source: &Kafka,
         destination: &Kafka,
         states: &Arc<States>,
-        mut fate: StdRng,
+        mut rng: StdRng,
     ) -> Self {
         let (membership, group) = GroupHandle::alone(Duration::from_secs(36_000));
         let metrics = Metrics::new("0").unwrap();
         let way = Arc::clone(states);
         let handle = states.topic.handle(metrics.clone(), move || {
-            way.asked.notify_waiters();
-            let (longest, failing) = match way.is_troubled.load(Ordering::Relaxed) {
+            way.request.notify_waiters();
+            let (longest, failing) = match way.is_slow.load(Ordering::Relaxed) {
                 true => (3_000, 30),
                 false => (30, 3),
             };
-            let pause = Duration::from_millis(fate.random_range(0..longest));
-            let mut happens = || fate.random_range(0..100) >= failing;
+            let pause = Duration::from_millis(rng.random_range(0..longest));
+            let mut happens = || rng.random_range(0..100) >= failing;
             (pause, happens(), happens())
         });
         let witness = Witness::new(destination);
@@ -78,14 +79,18 @@ impl Process {
             cluster(Side::Source, Arc::new(source.clone())),
             cluster(Side::Destination, Arc::new(witness.clone())),
         );
-        let (parts, channels) = parts(clusters, handle, group.clone(), metrics);
+        let count = 1 + i32::try_from(source.state().neighbours.len()).unwrap();
+        let (parts, channels) = parts(clusters, count, handle, group.clone(), metrics);
         let (frozen, is_frozen) = watch::channel(false);
         let mut tasks = JoinSet::new();
         let contact = Arc::clone(&parts.source_contact);
-        tasks.spawn(keep_in_touch(parts.source.clone(), contact));
+        tasks.spawn(refresh_metadata(parts.source.clone(), contact));
         tasks.spawn(freezable(run(parts), is_frozen));
         Self {
             witness,
+            partitions: (0..count)
+                .map(|index| TopicPartition::new("t", index))
+                .collect(),
             states: Arc::clone(states),
             group,
             membership,
@@ -96,7 +101,7 @@ impl Process {
         }
     }
 
-    fn tell(&self, change: impl FnOnce(&mut Membership)) -> u64 {
+    fn publish(&self, change: impl FnOnce(&mut Membership)) -> u64 {
         let mut now = Membership::clone(&self.membership.borrow());
         now.round += 1;
         change(&mut now);
@@ -106,64 +111,69 @@ impl Process {
     }
 
     /// The group has heard of the process, and says whether the partition is the process's.
-    pub(super) fn give(&self, is_its: bool) {
+    pub(super) fn assign(&self, is_its: bool) {
         if is_its {
             self.witness.set_owner(true);
         }
         let has_expired = self.has_expired.swap(false, Ordering::Relaxed);
         self.group.set_contact(true);
-        self.tell(|now| {
+        self.publish(|now| {
             now.generation = self.states.topic.generation();
             now.gaps += u64::from(has_expired);
             now.revoking.clear();
             now.mirror.clear();
-            now.mirror.extend(is_its.then(|| key().partition));
+            now.mirror
+                .extend(self.partitions.iter().filter(|_| is_its).cloned());
         });
     }
 
-    /// Heartbeats get no answer until the next [`Process::give`], so the process may not decide.
+    /// Heartbeats get no answer until the next [`Process::assign`], so the process may not decide.
     pub(super) fn lose_lease(&self) {
         self.group.set_contact(false);
     }
 
-    /// The session ends. The process learns this only from the next [`Process::give`].
+    /// The session ends. The process learns this only from the next [`Process::assign`].
     pub(super) fn expire(&self) {
         self.lose_lease();
         self.has_expired.store(true, Ordering::Relaxed);
     }
 
+    fn revoke(&self) {
+        let round = self.publish(|now| {
+            now.mirror.clear();
+            now.revoking.extend(self.partitions.iter().cloned());
+        });
+        for partition in &self.partitions {
+            self.group.revoke(partition, round);
+        }
+    }
+
     /// Asks the owner to release the partition. False if its session has to end first.
     pub(super) async fn release(&self) -> bool {
-        let partition: TopicPartition = key().partition;
-        let round = self.tell(|now| {
-            now.mirror.clear();
-            now.revoking.insert(partition.clone());
-        });
-        self.group.revoke(&partition, round);
+        self.revoke();
         let begun = Instant::now();
-        while self.group.is_revoking(&partition) {
+        while self
+            .partitions
+            .iter()
+            .any(|one| self.group.is_revoking(one))
+        {
             if begun.elapsed() > RELEASE {
                 self.expire();
-                self.tell(|now| now.revoking.clear());
+                self.publish(|now| now.revoking.clear());
                 return false;
             }
             sleep(Duration::from_millis(20)).await;
         }
-        self.tell(|now| now.revoking.clear());
+        self.publish(|now| now.revoking.clear());
         self.witness.set_owner(false);
         true
     }
 
     /// The group takes the partition away and gives it back before it was released.
-    pub(super) async fn waver(&self, pause: Duration) {
-        let partition = key().partition;
-        let round = self.tell(|now| {
-            now.mirror.clear();
-            now.revoking.insert(partition.clone());
-        });
-        self.group.revoke(&partition, round);
+    pub(super) async fn revoke_and_return(&self, pause: Duration) {
+        self.revoke();
         sleep(pause).await;
-        self.give(true);
+        self.assign(true);
     }
 
     pub(super) fn is_frozen(&self) -> bool {
@@ -185,7 +195,7 @@ fn cluster(side: Side, connector: Arc<dyn Connect>) -> Cluster {
 }
 
 /// As `sync` does at every refresh.
-async fn keep_in_touch(source: Cluster, contact: Arc<Contact>) {
+async fn refresh_metadata(source: Cluster, contact: Arc<Contact>) {
     loop {
         match source.refresh(Topics::Named(vec!["t".into()])).await {
             Ok(_) => contact.answered(),

@@ -37,15 +37,8 @@ fn with_generator<T>(draw: impl FnOnce(&mut Generator) -> T) -> T {
     SEEDED.with_borrow_mut(draw)
 }
 
-/// A runtime on this thread whose clock stands still while there is work. The seed fixes its order of tasks and all numbers of this module.
+/// Fixes all numbers of this thread.
 #[cfg(test)]
-pub(crate) fn seeded_runtime(seed: u64) -> tokio::runtime::Runtime {
+pub(super) fn set_seed(seed: u64) {
     SEEDED.set(rand::SeedableRng::seed_from_u64(seed));
-    tokio::runtime::Builder::new_current_thread()
-        .enable_time()
-        .start_paused(true)
-        .unhandled_panic(tokio::runtime::UnhandledPanic::ShutdownRuntime)
-        .rng_seed(tokio::runtime::RngSeed::from_bytes(&seed.to_be_bytes()))
-        .build()
-        .unwrap()
 }

@@ -1,0 +1,4 @@
+//! The way back to a cluster that has an older copy: who wrote which offsets, and the steps of `on_divergence`. Must not change a cluster.
+
+pub mod history;
+pub mod recreate;

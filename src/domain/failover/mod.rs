@@ -1,0 +1,5 @@
+//! The decisions of `stop`: new partitions, a dead source, and the forecast of the loss. Must not send requests.
+
+pub(crate) mod additions;
+pub mod forecast;
+pub mod source_liveness;

@@ -1,0 +1,6 @@
+//! The speed of a copy: its limits, the sizes of its requests, and its lag. Must not read a clock.
+
+pub mod back_off;
+pub mod fetch_sizes;
+pub mod lag;
+pub mod rate_limit;

@@ -1,0 +1,7 @@
+//! The topics and configs that the destination must have. Must not change a cluster.
+
+pub mod configs;
+pub mod desired;
+pub mod drill;
+pub mod read_only;
+pub mod rescue;
