@@ -25,7 +25,7 @@ use crate::kafka::contact::Contact;
 use crate::kafka::dial::Secured;
 use crate::kafka::group::GroupHandle;
 use crate::metrics::Metrics;
-use crate::mirror::report::cluster_status;
+use crate::mirror::status::cluster_status;
 use crate::mirror::{self, MirrorParts};
 use crate::removal::Settings;
 use crate::server::ConfiguredMirror;

@@ -28,7 +28,7 @@ use crate::kafka::dial::Secured;
 use crate::kafka::group::{GroupHandle, Identity, Membership, boot_time};
 use crate::kafka::peer::Peers;
 use crate::metrics::Metrics;
-use crate::mirror::report::cluster_status;
+use crate::mirror::status::cluster_status;
 use crate::server::{ConfiguredMirror, Sources};
 use crate::sync::configs::ConfigSync;
 use crate::sync::forecast::Forecaster;

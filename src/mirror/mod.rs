@@ -1,530 +1,605 @@
-//! The data path of one mirror: fetch from the source, append to the destination. It carries out what `domain` decides. Must not decide
-//! itself, and must not know HTTP or the command line.
+//! The data path of one mirror: fetch from the source, append to the destination. It carries out the decisions of `domain`. Must not know
+//! HTTP or the command line.
 //!
 //! ```text
 //! source leader --Fetch--> fetcher --batches--> plan --> queue --> append machine --> lane --Produce--> destination leader
 //! ```
 //!
-//! One task for each mirror owns all of its partitions. It never waits for a single broker: each question to a broker is a future in
-//! `Mirror::asked`, and its answer is an `Event`. So a slow broker delays only its own partitions, and no partition needs a lock. The tasks
-//! of the connections move the bytes. For each batch, this task reads a header, computes two checksums and moves a few pointers.
+//! One task for each mirror owns all of its partitions. It never waits for a single broker: each request is a future, and its response is
+//! an event of the task. So a slow broker delays only its own partitions, and no partition needs a lock. The tasks of the connections move
+//! the bytes. For each batch, this task reads a header, computes two checksums and moves a few pointers.
+//!
+//! Each part owns its state, gets the partitions as an argument, and adds its requests, timers and steps to `Effects`. No part calls
+//! another part: this file routes.
 
-mod appender;
-mod appending;
-mod backlog;
-mod batches;
-mod budget;
-mod comparing;
-mod events;
-mod fetching;
-mod filling;
-mod history;
-mod joining;
-mod leaving;
-mod lifecycle;
-mod markers;
-mod pacing;
+mod append;
+mod compare;
+mod config_holds;
+mod context;
+mod effects;
+mod fetch;
+mod keys;
+mod memory;
+mod offsets;
+mod ownership;
 mod partition;
-mod permit;
-mod probing;
-mod queue;
-mod reads;
-mod recorded;
-pub(crate) mod report;
-mod resting;
-#[cfg(test)]
-mod rig;
-mod seat;
-mod shortfall;
+mod rate_limit;
+mod response;
+mod retention;
 #[cfg(test)]
 mod simulation;
-mod source_leader;
-mod standstill;
-mod stopping;
-mod topics;
-mod transactions;
-mod undecided;
-mod verifying;
-mod watching;
+mod state_reader;
+mod state_writer;
+pub(crate) mod status;
+mod stop;
+#[cfg(test)]
+mod tests;
 
-use std::cmp::Reverse;
-use std::collections::{BTreeMap, BTreeSet, BinaryHeap, HashSet, VecDeque};
 use std::sync::Arc;
-use std::sync::atomic::AtomicUsize;
 use std::time::Duration;
 
-use futures::future::BoxFuture;
-use futures::stream::FuturesUnordered;
-use futures::{FutureExt, StreamExt};
-use indexmap::IndexMap;
-use rustc_hash::{FxBuildHasher, FxHashMap};
-use tokio::sync::{mpsc, watch};
+use futures::FutureExt;
+use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until};
-use tokio_util::sync::CancellationToken;
 use tracing::warn;
 
-use self::appender::{LaneKey, ProduceLane};
-use self::budget::Budget;
-use self::events::Event;
-use self::markers::Markers;
-use self::pacing::Paced;
-use self::partition::{Partition, PartitionKey};
-use self::permit::Ownership;
-use self::reads::Reads;
-use self::seat::FetcherSeat;
-use self::source_leader::FetcherKey;
-use self::verifying::Verifying;
-use crate::config;
-use crate::coordinator::{Deletion, Handle};
-use crate::domain::append::{AppendMachine, Effect, ResumeCause};
-use crate::domain::partition::Failure;
-use crate::domain::state_topic::state::DesiredState;
-use crate::domain::status::MirrorStatus;
-use crate::domain::topics::desired::TopicSet;
-use crate::domain::types::{BrokerId, TopicPartition};
-use crate::kafka::cluster::{Cluster, Leaders, Side};
-use crate::kafka::contact::Contact;
-use crate::kafka::group::GroupHandle;
+use self::append::{Appenders, Markers, Reads};
+use self::compare::{Aligner, Verifier};
+use self::config_holds::ConfigHolds;
+use self::context::Context;
+pub use self::context::MirrorParts;
+use self::effects::{Effects, Step, TICK, Timer};
+use self::fetch::Fetchers;
+use self::keys::{PartitionKey, Tag};
+use self::memory::Memory;
+use self::partition::Partitions;
+use self::response::{PartitionResponse, Response};
+use self::retention::Retention;
+use self::state_reader::StateReader;
+use self::state_writer::StateWriter;
+use self::status::{Limits, OpenTransactions, REPORT_EVERY, Reporter};
+use self::stop::Stops;
+use crate::domain::append::{AppendMachine, Effect, PRODUCER_EXPIRATION};
+use crate::domain::partition::{Event, State};
+use crate::kafka::cluster::{Leaders, Side};
 use crate::kafka::group::Membership;
-use crate::metrics::Metrics;
-use crate::wire::empties::Empties;
 
-/// The interval of the checks for stalls, holes and watermarks.
-const TICK: Duration = Duration::from_millis(500);
+/// When the mirror ends, it awaits the responses in flight for this time. If a response is missing, the next start reads the destination's
+/// log.
+const END_GRACE: Duration = Duration::from_millis(2_500);
 
-/// The interval of status and gauges. They are half of the work of an idle process. A changed state is shown at the next tick already.
-const REPORT_EVERY: Duration = Duration::from_secs(1);
-
-/// The minimum pause between two looks at the state topic.
-const STATES_PAUSE: Duration = Duration::from_millis(20);
-
-/// A partition that cannot append for this time frees the memory of its queue.
-const STALL: Duration = Duration::from_secs(1);
-
-/// An alarm that is later than this shows that the process has stood still.
-const FROZEN: Duration = Duration::from_secs(5);
-
-/// After a change of leaders, the old leader's answers are awaited for this time.
-const OLD_LEADER_GRACE: Duration = Duration::from_secs(2);
-
-/// The maximum number of comparisons at the same time for one pair of leaders. Each comparison reads up to 1 MiB from both sides. The limit
-/// is for each pair, so that a slow broker does not delay the comparisons of others.
-const COMPARED_AT_ONCE: usize = 4;
-
-/// When the mirror ends, it awaits the answers in flight for this time. If one is missing, the next start asks the destination's log.
-const STOP_GRACE: Duration = Duration::from_millis(2_500);
-
-/// The minimum interval of the summary in the log.
-const SUMMARY_EVERY: Duration = Duration::from_secs(60);
-
-/// The configuration of one mirror, and its connections to other parts of the process.
-pub struct MirrorParts {
-    /// The mirror's table in the configuration.
-    pub config: config::Mirror,
-    /// The maximum size of the records that the mirror holds. It shrinks when there are more mirrors.
-    pub memory_bytes: Arc<AtomicUsize>,
-    /// How copies are compared with the source.
-    pub verify: config::Verify,
-    /// Time limit of one request to either side.
-    pub request_timeout: Duration,
-    /// The cluster that records are copied from.
-    pub source: Cluster,
-    /// The cluster that records are copied to.
-    pub destination: Cluster,
-    /// The source's health.
-    pub source_contact: Arc<Contact>,
-    /// The topics to mirror, as `sync` prepares them.
-    pub topics: watch::Receiver<Arc<TopicSet>>,
-    /// Asks `sync` to hold the configs of a topic.
-    pub hold: mpsc::Sender<Arc<str>>,
-    /// Takes the status of the partitions.
-    pub status: watch::Sender<Arc<MirrorStatus>>,
-    /// Metrics of the process.
-    pub metrics: Metrics,
-    /// The wall clock, in milliseconds since 1970.
-    pub wall_clock_ms: fn() -> i64,
-    /// The states of the partitions in the state topic.
-    pub states: Handle,
-    /// Tells which partitions this process owns.
-    pub group: GroupHandle,
-    /// How long a stop waits if the destination refuses the fence. After this time, a former owner that has not heard of the stop no longer
-    /// appends.
-    pub unfenced_wait: Duration,
-    /// Ends the mirror.
-    pub stop: CancellationToken,
-}
-
-impl std::fmt::Debug for MirrorParts {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("MirrorParts")
-            .field("name", &self.config.name)
-            .finish_non_exhaustive()
-    }
-}
-
-/// Runs the data path of one mirror until it is stopped. Then it awaits the answers in flight.
+/// Runs the data path of one mirror until it is stopped. Then it awaits the responses in flight.
 pub async fn run(parts: MirrorParts) {
-    let stop = parts.stop.clone();
-    let mut mirror = Mirror::new(parts);
-    mirror.run(&stop).await;
-}
-
-/// The reason why a timer wakes the task.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Alarm {
-    Tick,
-    Report,
-    Waited(PartitionKey, u64, u64),
-    Retry(PartitionKey),
-    Undelay(PartitionKey),
-    GiveUpAnswers(PartitionKey, u64),
-    Fetch(FetcherKey),
-    Append(LaneKey),
-    Expiration,
-    Topics,
-    States,
-    Save(PartitionKey),
-    Starts,
-    RestingEnds,
-    Paced(Side),
+    Mirror::new(parts).run().await;
 }
 
 struct Mirror {
-    name: String,
-    mirror: Arc<str>,
-    parts: MirrorParts,
-    /// In one piece of memory, because each tick and each long poll reads them all.
-    partitions: IndexMap<PartitionKey, Partition, FxBuildHasher>,
-    keys: BTreeMap<TopicPartition, PartitionKey>,
-    next_key: PartitionKey,
-    topics: Arc<TopicSet>,
-    hold_asked: HashSet<Arc<str>>,
-    asked: FuturesUnordered<BoxFuture<'static, Event>>,
-    effects: VecDeque<(PartitionKey, u64, Effect)>,
-    reads: Reads,
+    cx: Context,
+    effects: Effects,
+    partitions: Partitions,
+    memory: Memory,
+    changes: Changes,
+    // The parts.
+    fetchers: Fetchers,
+    appenders: Appenders,
     markers: Markers,
-    /// Partitions that are being stopped, by source leader. These leaders are asked next where the logs end.
-    stop_asks: BTreeMap<Option<BrokerId>, Vec<(PartitionKey, u64, TopicPartition)>>,
-    to_compare: BTreeMap<FetcherKey, Comparisons>,
-    fetchers: BTreeMap<FetcherKey, FetcherSeat>,
-    next_fetch_lane: u16,
-    eager_fetchers: BTreeSet<FetcherKey>,
-    lanes: FxHashMap<LaneKey, ProduceLane>,
-    eager_lanes: BTreeSet<LaneKey>,
-    budget: Budget,
-    fetch_pace: Paced,
-    append_pace: Paced,
-    held_bytes: HeldBytes,
-    empties: Empties,
-    /// Topics whose first records the destination refuses to delete. The refusal is logged once for each topic.
-    trim_denied: HashSet<Arc<str>>,
-    /// Partitions whose open transaction has a series in the metrics.
-    shown_held_back: BTreeSet<TopicPartition>,
-    asking_watermarks: HashSet<BrokerId>,
-    verifying: Verifying,
-    alarms: BinaryHeap<Reverse<(Instant, Alarm)>>,
-    expiration: Option<Duration>,
-    /// Partitions with a state to be written.
-    unsaved: BTreeSet<PartitionKey>,
-    states_version: watch::Receiver<u64>,
+    reads: Reads,
+    state_reader: StateReader,
+    state_writer: StateWriter,
+    aligner: Aligner,
+    verifier: Verifier,
+    retention: Retention,
+    stops: Stops,
+    config_holds: ConfigHolds,
+    open_transactions: OpenTransactions,
+    reporter: Reporter,
+}
+
+/// Notifications from other tasks.
+struct Changes {
+    states: watch::Receiver<u64>,
     membership: watch::Receiver<Arc<Membership>>,
-    ownership: Ownership,
-    /// An alarm for the next look at the state topic is set.
-    states_alarm: bool,
-    states_pause: Duration,
-    /// Whether an operator has deleted the mirror.
-    deletion: Deletion,
     source_leaders: watch::Receiver<Arc<Leaders>>,
     destination_leaders: watch::Receiver<Arc<Leaders>>,
-    begun: Instant,
-    summary_at: Instant,
-    stopping: bool,
 }
 
 impl Mirror {
     fn new(parts: MirrorParts) -> Self {
-        let now = Instant::now();
+        let (cx, mut effects) = (Context::new(parts), Effects::default());
+        for timer in [
+            Timer::Tick,
+            Timer::Report,
+            Timer::ProducerExpiration,
+            Timer::Starts,
+            Timer::RestingEnds,
+        ] {
+            effects.wake_at(cx.started_at, timer);
+        }
         Self {
-            name: parts.config.name.clone(),
-            mirror: parts.config.name.as_str().into(),
-            unsaved: BTreeSet::new(),
-            states_version: parts.states.model().watch(),
-            membership: parts.group.membership(),
-            ownership: Ownership::new(parts.group.clone()),
-            states_alarm: false,
-            states_pause: STATES_PAUSE,
-            deletion: Deletion::default(),
-            budget: Budget::new(Arc::clone(&parts.memory_bytes)),
-            fetch_pace: Paced::new(parts.config.fetch.max_bytes_per_second, now),
-            append_pace: Paced::new(parts.config.append.max_bytes_per_second, now),
-            source_leaders: parts.source.watch(),
-            destination_leaders: parts.destination.watch(),
-            partitions: IndexMap::default(),
-            keys: BTreeMap::new(),
-            next_key: 0,
-            topics: Arc::default(),
-            hold_asked: HashSet::new(),
-            asked: FuturesUnordered::new(),
-            effects: VecDeque::new(),
-            reads: Reads::default(),
+            effects,
+            partitions: Partitions::default(),
+            memory: Memory::new(Arc::clone(&cx.parts.memory_bytes)),
+            changes: Changes {
+                states: cx.parts.states.model().watch(),
+                membership: cx.parts.group.membership(),
+                source_leaders: cx.parts.source.watch(),
+                destination_leaders: cx.parts.destination.watch(),
+            },
+            fetchers: Fetchers::new(&cx),
+            appenders: Appenders::new(&cx),
             markers: Markers::default(),
-            stop_asks: BTreeMap::new(),
-            to_compare: BTreeMap::new(),
-            fetchers: BTreeMap::new(),
-            next_fetch_lane: 0,
-            eager_fetchers: BTreeSet::new(),
-            lanes: FxHashMap::default(),
-            eager_lanes: BTreeSet::new(),
-            held_bytes: HeldBytes::default(),
-            empties: Empties::default(),
-            trim_denied: HashSet::new(),
-            shown_held_back: BTreeSet::new(),
-            asking_watermarks: HashSet::new(),
-            verifying: Verifying::default(),
-            alarms: BinaryHeap::from([
-                Reverse((now, Alarm::Tick)),
-                Reverse((now, Alarm::Report)),
-                Reverse((now, Alarm::Expiration)),
-                Reverse((now, Alarm::Starts)),
-                Reverse((now, Alarm::RestingEnds)),
-            ]),
-            expiration: None,
-            begun: now,
-            summary_at: now,
-            stopping: false,
-            parts,
+            reads: Reads::default(),
+            state_reader: StateReader::default(),
+            state_writer: StateWriter::default(),
+            aligner: Aligner::default(),
+            verifier: Verifier::default(),
+            retention: Retention::default(),
+            stops: Stops::default(),
+            config_holds: ConfigHolds::default(),
+            open_transactions: OpenTransactions::default(),
+            reporter: Reporter::new(),
+            cx,
         }
     }
 
-    async fn run(&mut self, stop: &CancellationToken) {
-        let (mut give_up, mut topics_at) = (None, Instant::now());
+    async fn run(&mut self) {
+        let (stop, mut give_up_at, mut topics_at) =
+            (self.cx.parts.stop.clone(), None, Instant::now());
         loop {
             self.work();
-            if self.stopping {
-                let give_up = *give_up.get_or_insert_with(|| Instant::now() + STOP_GRACE);
-                if self.in_flight() == 0 || give_up <= Instant::now() {
+            if self.cx.is_ending {
+                let give_up_at = *give_up_at.get_or_insert_with(|| Instant::now() + END_GRACE);
+                if self.appenders.in_flight() == 0 || give_up_at <= Instant::now() {
                     break;
                 }
             }
             let wake_at = self
-                .alarms
-                .peek()
-                .map_or_else(|| Instant::now() + TICK, |Reverse((at, _))| *at);
+                .effects
+                .next_timer_at()
+                .unwrap_or_else(|| Instant::now() + TICK);
             tokio::select! {
                 biased;
-                () = stop.cancelled(), if !self.stopping => self.stopping = true,
-                Some(event) = self.asked.next(), if !self.asked.is_empty() => {
-                    self.hear(event);
-                    // More answers may be there already. One round of sending then serves them all.
-                    while let Some(Some(event)) = self.asked.next().now_or_never() {
-                        self.hear(event);
+                () = stop.cancelled(), if !self.cx.is_ending => self.cx.is_ending = true,
+                Some(response) = self.effects.next_response() => {
+                    self.handle(response);
+                    // More responses may be there already. One round of sending then serves them all.
+                    while let Some(Some(response)) = self.effects.next_response().now_or_never() {
+                        self.handle(response);
                     }
                 }
-                changed = self.parts.topics.changed(), if !self.stopping && topics_at <= Instant::now() => match changed {
+                changed = self.cx.parts.topics.changed(), if !self.cx.is_ending && topics_at <= Instant::now() => match changed {
                     Ok(()) => {
                         let begun = Instant::now();
-                        self.take_topics();
-                        // A look reads all partitions. Topics that come in a burst share a look.
+                        self.assign();
+                        // An assignment reads all partitions. Topics that come in a burst share an assignment.
                         topics_at = Instant::now() + begun.elapsed() * 10;
-                        self.wake_at(topics_at, Alarm::Topics);
+                        self.effects.wake_at(topics_at, Timer::Topics);
                     }
-                    Err(_) => self.stopping = true,
+                    Err(_) => self.cx.is_ending = true,
                 },
-                Ok(()) = self.destination_leaders.changed() => self.follow_destination_leaders(),
-                Ok(()) = self.source_leaders.changed() => self.follow_source_leaders(),
-                Ok(()) = self.membership.changed() => self.take_topics(),
-                Ok(()) = self.states_version.changed(), if !self.states_alarm => {
-                    self.states_alarm = true;
-                    self.wake_in(self.states_pause, Alarm::States);
-                }
-                () = sleep_until(wake_at) => self.ring(),
+                Ok(()) = self.changes.destination_leaders.changed() => self.follow_destination_leaders(),
+                Ok(()) = self.changes.source_leaders.changed() => self.follow_source_leaders(),
+                Ok(()) = self.changes.membership.changed() => self.assign(),
+                Ok(()) = self.changes.states.changed(), if !self.state_reader.has_timer() => self.state_reader.schedule(&mut self.effects),
+                () = sleep_until(wake_at) => self.fire_timers(),
             }
         }
-        self.held_bytes.report(&self.parts.metrics, 0);
-        let unanswered = self.in_flight();
+        self.reporter.report_memory(0, &self.cx);
+        let unanswered = self.appenders.in_flight();
         if unanswered > 0 {
-            warn!(mirror = %self.name, unanswered, "mirror ended with unanswered appends; the next start continues at the end of the copy");
+            warn!(mirror = %self.cx.name, unanswered, "mirror ended with unanswered appends; the next start continues at the end of the copy");
         }
     }
 
     /// Does everything that needs no waiting.
     fn work(&mut self) {
         loop {
-            while let Some((key, generation, effect)) = self.effects.pop_front() {
-                let machine = self.partitions.get(&key).map(|p| p.generation);
-                if machine == Some(generation) {
-                    self.carry_out(key, effect);
+            while let Some((tag, effect)) = self.effects.next_machine_effect() {
+                if self.partitions.current(tag).is_some() {
+                    self.effects.step(tag.key, Step::Machine(effect));
+                    self.take_steps();
                 }
             }
-            self.save_all();
-            self.send_reads();
-            self.ask_stop_ends();
-            self.send_markers();
-            self.compare_next();
-            self.append_all();
-            self.fetch_all();
+            let Self {
+                cx,
+                effects,
+                partitions,
+                memory,
+                ..
+            } = self;
+            self.state_writer.send(partitions, cx, effects);
+            self.reads.send(cx, effects);
+            self.stops.send(cx, effects);
+            self.markers.send(partitions, cx, effects);
+            self.aligner.send(partitions, cx, effects);
+            self.appenders.send(partitions, memory, cx, effects);
+            self.fetchers.send(partitions, memory, cx, effects);
+            self.take_steps();
             // An append can find a lost connection, which leads to more work.
-            if self.effects.is_empty() {
+            if !self.effects.has_machine_effects() {
                 return;
             }
         }
     }
 
-    fn in_flight(&self) -> usize {
-        self.lanes.values().map(|lane| lane.in_flight).sum()
+    /// Takes the current topics and the current membership.
+    fn assign(&mut self) {
+        self.cx.topics = Arc::clone(&self.cx.parts.topics.borrow_and_update());
+        let membership = Arc::clone(&self.changes.membership.borrow_and_update());
+        if self.cx.ownership.renew(&membership) {
+            self.partitions.reset();
+        }
+        self.config_holds.update(&self.cx.topics);
+        self.partitions
+            .assign(&membership, &self.cx, &mut self.effects);
+        self.take_steps();
+        self.follow_destination_leaders();
+        self.read_states();
     }
 
-    /// Passes an event to a partition's machine and queues the effect. Does nothing if the machine has been replaced.
-    fn tell(
-        &mut self,
-        key: PartitionKey,
-        generation: u64,
-        event: impl FnOnce(&mut AppendMachine) -> Effect,
-    ) {
-        if let Some(partition) = self
-            .partitions
-            .get_mut(&key)
-            .filter(|p| p.generation == generation)
-        {
-            let effect = event(&mut partition.machine);
-            if effect != Effect::None {
-                self.effects.push_back((key, generation, effect));
-            }
+    fn follow_destination_leaders(&mut self) {
+        self.changes.destination_leaders.mark_unchanged();
+        append::follow_leaders(&mut self.partitions, &self.cx, &mut self.effects);
+        self.follow_source_leaders();
+    }
+
+    fn follow_source_leaders(&mut self) {
+        self.changes.source_leaders.mark_unchanged();
+        self.fetchers
+            .follow_leaders(&mut self.partitions, &mut self.memory, &self.cx);
+    }
+
+    fn read_states(&mut self) {
+        self.state_reader
+            .read(&mut self.partitions, &self.cx, &mut self.effects);
+        self.take_steps();
+    }
+
+    // ---- steps
+
+    fn take_steps(&mut self) {
+        while let Some((key, step)) = self.effects.next_step() {
+            self.take_step(key, step);
         }
     }
 
-    fn wake_in(&mut self, pause: Duration, alarm: Alarm) {
-        self.wake_at(Instant::now() + pause, alarm);
-    }
-
-    fn wake_at(&mut self, at: Instant, alarm: Alarm) {
-        self.alarms.push(Reverse((at, alarm)));
-    }
-
-    /// True right after the process has stood still: an alarm is long overdue.
-    fn was_frozen(&self) -> bool {
-        let next = self.alarms.peek();
-        next.is_some_and(|Reverse((at, _))| at.elapsed() > FROZEN)
-    }
-
-    fn ring(&mut self) {
-        let now = Instant::now();
-        while let Some(Reverse((at, alarm))) = self.alarms.peek().copied() {
-            if at > now {
-                break;
-            }
-            self.alarms.pop();
-            match alarm {
-                Alarm::Tick => {
-                    self.wake_in(TICK, Alarm::Tick);
-                    self.tick(now);
-                }
-                Alarm::Report => {
-                    self.wake_in(REPORT_EVERY, Alarm::Report);
-                    self.report(now);
-                }
-                Alarm::Waited(key, generation, id) => {
-                    self.tell(key, generation, |machine| machine.waited(id));
-                }
-                Alarm::Retry(key) => {
-                    let still = self.partitions.get(&key).is_some_and(|partition| {
-                        let retry_at = partition.life.failure().and_then(Failure::retry_at);
-                        retry_at.is_some_and(|at| at <= now)
-                            && partition.wish.unwrap_or_default().desired == DesiredState::Mirroring
-                    });
-                    if still {
-                        self.start(key);
-                    }
-                }
-                Alarm::Undelay(key) => {
-                    if let Some(partition) = self.partitions.get_mut(&key) {
-                        partition.source.is_delayed = false;
-                    }
-                    self.want_fetch(key);
-                }
-                Alarm::GiveUpAnswers(key, round) => self.give_up_answers(key, round),
-                Alarm::Fetch(key) => {
-                    self.eager_fetchers.insert(key);
-                }
-                Alarm::Append(lane) => {
-                    self.eager_lanes.insert(lane);
-                }
-                Alarm::RestingEnds => self.ask_resting_ends(),
-                Alarm::Expiration => self.ask_expiration(),
-                Alarm::Paced(side) => self.go_on_paced(side),
-                // The next turn of the loop looks at the topics.
-                Alarm::Topics => {}
-                Alarm::States => {
-                    self.states_alarm = false;
-                    let begun = Instant::now();
-                    self.look_at_states();
-                    // With very many partitions a look takes long. The pause leaves time for other work.
-                    self.states_pause = STATES_PAUSE.max(begun.elapsed() * 10);
-                }
-                Alarm::Save(key) => {
-                    self.unsaved.insert(key);
-                }
-                Alarm::Starts => {
-                    self.wake_in(self.parts.config.metadata_refresh_interval, Alarm::Starts);
-                    self.ask_starts();
-                }
-            }
-        }
-    }
-
-    /// Asks the destination how long it remembers producers, until a broker answers.
-    fn ask_expiration(&mut self) {
-        if self.expiration.is_some() {
+    fn take_step(&mut self, key: PartitionKey, step: Step) {
+        let Self {
+            cx,
+            effects,
+            partitions,
+            ..
+        } = self;
+        let Some(partition) = partitions.get_mut(key) else {
             return;
+        };
+        match step {
+            Step::Reconcile => partition.on(Event::Reconcile, cx, effects),
+            Step::Begin => retention::begin(partition, cx, effects),
+            Step::Copy => partition.on(Event::Copy, cx, effects),
+            Step::Advance => match partition.state() {
+                State::Stopping { .. } => {
+                    let inputs =
+                        stop::inputs(partition, self.fetchers.is_in_backlog(partition), cx);
+                    partition.on(Event::StopStep(inputs), cx, effects);
+                }
+                State::Draining { .. } if partition.is_drained() => {
+                    partition.on(Event::Drained, cx, effects)
+                }
+                _ => {}
+            },
+            Step::FailIfBlocked => partition.fail_if_blocked(cx, effects),
+            Step::Release => partitions.release(key, self.changes.membership.borrow().round, cx),
+            Step::Fetch => {
+                if !self.fetchers.wake_for(partition) {
+                    self.follow_source_leaders();
+                }
+            }
+            Step::Append => self.appenders.list(partition, cx),
+            Step::WriteState => self.state_writer.wake(key),
+            Step::HoldConfigs => self.config_holds.request(&partition.name().topic, cx),
+            Step::AllowHoldAgain => self.config_holds.forget(&partition.name().topic),
+            Step::ReadWatermark => self.reads.read_watermarks(partitions, &[key], cx, effects),
+            Step::Trim => retention::trim(partitions, &[key], cx, effects),
+            Step::ReadSourceEnds => self.stops.read_source_ends(partition, cx),
+            Step::ReadUndecided(range) => stop::read_undecided(partition, range, cx, effects),
+            Step::Machine(effect) => match effect {
+                Effect::None => {}
+                Effect::ReadEnd => self.reads.queue(partition, &effect, cx, effects),
+                Effect::ReadProducer => {
+                    self.reads.queue(partition, &effect, cx, effects);
+                    self.appenders.note_losses(partition, cx);
+                }
+                Effect::Wait { pause, id } => {
+                    effects.wake_in(pause, Timer::Waited(partition.tag(), id))
+                }
+                Effect::Compare { log_end_offset } => {
+                    self.aligner.queue(partition, log_end_offset, cx, effects)
+                }
+                Effect::Ready { cursor } => append::resumed(partition, cursor, cx, effects),
+                Effect::Acknowledged { end_offset } => {
+                    partition.acknowledged(end_offset, cx, effects)
+                }
+                Effect::SendFillers {
+                    producer_epoch,
+                    count,
+                } => self
+                    .markers
+                    .queue(partition, producer_epoch, count, cx, effects),
+                Effect::Fail(failure) => append::failed(partition, &failure, cx, effects),
+            },
         }
-        let cluster = self.parts.destination.clone();
-        let timeout = self.parts.request_timeout;
-        self.asked.push(
-            async move { Event::Expiration(reads::producer_expiration(&cluster, timeout).await) }
-                .boxed(),
-        );
     }
-}
 
-/// Comparisons between one pair of leaders.
-#[derive(Debug, Default)]
-struct Comparisons {
-    waiting: VecDeque<(PartitionKey, u64, i64)>,
-    running: usize,
-}
-
-/// The mirror's part of a gauge that all mirrors of the process share.
-#[derive(Debug, Default)]
-struct HeldBytes(i64);
-
-impl HeldBytes {
-    fn report(&mut self, metrics: &Metrics, bytes: usize) {
-        let bytes = i64::try_from(bytes).unwrap_or(i64::MAX);
-        metrics.memory_held_bytes.add(bytes.saturating_sub(self.0));
-        self.0 = bytes;
+    /// Does nothing if the machine has been replaced.
+    fn drive(&mut self, tag: Tag, event: impl FnOnce(&mut AppendMachine) -> Effect) {
+        if let Some(partition) = self.partitions.current(tag) {
+            partition.drive(&mut self.effects, event);
+        }
     }
-}
 
-/// The cause of a resume as a metric's label.
-fn cause_label(cause: ResumeCause) -> &'static str {
-    match cause {
-        ResumeCause::Started => "started",
-        ResumeCause::Repeated => "repeated",
-        ResumeCause::Transient(_) => "error_code",
-        ResumeCause::Lost => "lost",
-        ResumeCause::LeaderMoved => "leader_moved",
-        ResumeCause::FillDoubt => "fill",
+    // ---- responses
+
+    fn handle(&mut self, response: Response) {
+        let Self {
+            cx,
+            effects,
+            partitions,
+            ..
+        } = self;
+        match response {
+            Response::Fetched(end) => {
+                if let Some(records) = self.fetchers.ended(*end, partitions, cx, effects) {
+                    self.take_steps();
+                    let Self {
+                        cx,
+                        effects,
+                        partitions,
+                        memory,
+                        ..
+                    } = self;
+                    self.fetchers
+                        .queue(records, partitions, memory, cx, effects);
+                }
+            }
+            Response::Produced(produced) => {
+                self.fetchers.wake_for_broker(produced.lane.broker);
+                self.appenders.produced(produced, partitions, cx, effects);
+            }
+            Response::Connected(lane, connection) => self
+                .appenders
+                .connected(lane, connection, partitions, cx, effects),
+            Response::Pinged(lane, took) => self.appenders.pinged(lane, took),
+            Response::OtherEnds(lane, sum) => self.appenders.other_ends_read(lane, sum, cx),
+            Response::LogEnds(ends) => {
+                for (tag, end) in ends {
+                    let partition = self.partitions.get_mut(tag.key);
+                    let end =
+                        partition.and_then(|one| append::log_end_read(one, end, &mut self.effects));
+                    self.take_steps();
+                    self.drive(tag, |machine| match end {
+                        Some(end) => machine.end_read(end),
+                        None => machine.read_failed(),
+                    });
+                }
+            }
+            Response::Watermarks(broker, found) => {
+                self.reads
+                    .watermarks_read(broker, &found, partitions, effects);
+                self.take_steps();
+                let keys: Vec<_> = found.iter().map(|(tag, _)| tag.key).collect();
+                retention::trim(&mut self.partitions, &keys, &self.cx, &mut self.effects);
+            }
+            Response::Filled(lane, responses) => {
+                self.markers.filled(lane, responses, partitions, effects)
+            }
+            Response::Aligned(pair, tag, alignment) => {
+                self.aligner
+                    .aligned(pair, partitions.current(tag), alignment, cx, effects)
+            }
+            Response::Verified(tag, offsets, report) => self
+                .verifier
+                .verified(partitions, tag, offsets, report, cx, effects),
+            Response::Written(responses) => {
+                for (key, write, response) in responses {
+                    if let Some(partition) = partitions.get_mut(key) {
+                        self.state_writer
+                            .written(partition, write, response, cx, effects);
+                    }
+                }
+            }
+            Response::StateRead(key, found) => {
+                if let Some(partition) = partitions.get_mut(key) {
+                    self.state_writer.state_read(partition, found, cx, effects);
+                }
+            }
+            Response::StopEnds(responses) => {
+                stop::source_ends_read(partitions, responses, cx, effects)
+            }
+            Response::RestingEnds(source, destination) => {
+                status::resting_ends_read(partitions, &source, &destination, effects)
+            }
+            Response::ProducerExpiration(found) => {
+                cx.producer_expiration = Some(found.unwrap_or(PRODUCER_EXPIRATION));
+                self.read_states();
+            }
+            Response::Partitions(responses) => {
+                for (tag, response) in responses {
+                    self.handle_for_partition(tag, response);
+                }
+            }
+        }
+        self.take_steps();
     }
-}
 
-/// The brokers that lead any of these partitions.
-fn leaders_of<'a>(
-    cluster: &Cluster,
-    names: impl Iterator<Item = &'a TopicPartition>,
-) -> BTreeSet<BrokerId> {
-    let leaders = cluster.leaders();
-    names
-        .filter_map(|name| leaders.leader(name))
-        .map(|(broker, _)| broker)
-        .collect()
+    fn handle_for_partition(&mut self, tag: Tag, response: PartitionResponse) {
+        let Self {
+            cx,
+            effects,
+            partitions,
+            ..
+        } = self;
+        let Some(partition) = partitions.current(tag) else {
+            return;
+        };
+        match response {
+            PartitionResponse::Producer(Some(entry)) => {
+                partition.drive(effects, |machine| machine.producer_read(entry))
+            }
+            PartitionResponse::Producer(None) => {
+                partition.drive(effects, AppendMachine::read_failed)
+            }
+            PartitionResponse::ForeignWriter {
+                offset,
+                reason,
+                producer_id,
+            } => {
+                append::foreign_writer_read(partition, offset, &reason, producer_id, cx, effects);
+            }
+            PartitionResponse::SourceLog { offset, log } => {
+                fetch::source_log_read(partition, offset, log, cx, effects)
+            }
+            PartitionResponse::Hole(hole) => fetch::hole_read(partition, hole, effects),
+            PartitionResponse::Start(start) => retention::start_read(partition, start, cx, effects),
+            PartitionResponse::Starts {
+                destination,
+                source,
+            } => retention::compare_starts(partition, destination, source, cx, effects),
+            PartitionResponse::Trimmed(outcome) => {
+                self.retention.trimmed(partition, outcome, cx, effects)
+            }
+            PartitionResponse::OpenTransaction(found) => {
+                status::open_transaction_read(partition, found, cx, effects)
+            }
+            PartitionResponse::Undecided(found) => {
+                stop::undecided_read(partition, found, cx, effects)
+            }
+        }
+    }
+
+    // ---- timers
+
+    fn fire_timers(&mut self) {
+        let now = Instant::now();
+        while let Some(timer) = self.effects.next_due_timer(now) {
+            self.fire(timer, now);
+            self.take_steps();
+        }
+    }
+
+    fn fire(&mut self, timer: Timer, now: Instant) {
+        let Self {
+            cx,
+            effects,
+            partitions,
+            ..
+        } = self;
+        match timer {
+            Timer::Tick => {
+                effects.wake_in(TICK, timer);
+                self.tick(now);
+            }
+            Timer::Report => {
+                effects.wake_in(REPORT_EVERY, timer);
+                status::measure(partitions, now, cx);
+                retention::find_missed_deletions(partitions, now, cx, effects);
+                self.verifier.earn(partitions, cx);
+                self.reporter.report_memory(self.memory.held_bytes(), cx);
+                let limits = self.limits();
+                self.reporter
+                    .report(&mut self.partitions, &limits, now, &self.cx);
+            }
+            Timer::Waited(tag, id) => self.drive(tag, |machine| machine.waited(id)),
+            Timer::Retry(key) => partitions.each(&[key], |partition| {
+                partition.on(Event::RetryDue, cx, effects)
+            }),
+            Timer::EndDelay(key) => {
+                partitions.each(&[key], |partition| {
+                    partition.source_mut().set_delayed(false)
+                });
+                effects.step(key, Step::Fetch);
+            }
+            Timer::OldLeader(key, round) => {
+                if let Some(partition) = partitions.get_mut(key).filter(|one| one.round() == round)
+                {
+                    append::give_up_responses(partition, effects);
+                }
+            }
+            Timer::Fetch(key) => self.fetchers.wake(key),
+            Timer::Append(key) => self.appenders.wake(key),
+            Timer::ProducerExpiration => {
+                effects.send(
+                    append::read_producer_expiration(cx.destination())
+                        .map(Response::ProducerExpiration),
+                );
+            }
+            // The next turn of the loop takes the topics.
+            Timer::Topics => {}
+            Timer::ReadStates => {
+                self.state_reader.timer_fired();
+                self.read_states();
+            }
+            Timer::WriteState(key) => self.state_writer.wake(key),
+            Timer::Starts => {
+                effects.wake_in(cx.parts.config.metadata_refresh_interval, timer);
+                retention::read_starts(partitions, cx, effects);
+            }
+            Timer::RestingEnds => status::read_resting_ends(partitions, cx, effects),
+            Timer::RateLimit(Side::Source) => self.fetchers.end_rate_limit(),
+            Timer::RateLimit(Side::Destination) => self.appenders.end_rate_limit(),
+        }
+    }
+
+    /// Repeats the steps for which no response comes.
+    fn tick(&mut self, now: Instant) {
+        let Self {
+            cx,
+            effects,
+            partitions,
+            ..
+        } = self;
+        let busy = partitions.iter().filter(|one| !one.is_idle());
+        let keys: &[_] = &busy.map(|one| one.key()).collect::<Vec<_>>();
+        partitions.each(keys, |partition| {
+            partition.free_stalled_queue(now);
+            let unconfirmed_since = partition.source().unconfirmed_since();
+            partition.on(Event::SourceLeader { unconfirmed_since }, cx, effects);
+            // The process may not have been allowed to fill them before.
+            if partition.queue().next_hole().is_some() || partition.state().prefix().is_some() {
+                effects.step(partition.key(), Step::Append);
+            }
+        });
+        // Memory may have been freed without a response, or a partition given up.
+        self.fetchers.wake_all();
+        self.reads.read_watermarks(partitions, keys, cx, effects);
+        retention::trim(partitions, keys, cx, effects);
+        self.open_transactions
+            .check(partitions, keys, now, cx, effects);
+        for partition in partitions.among(keys) {
+            match partition.state() {
+                // The queue to `sync` was full, or the topic came late.
+                State::Aligning { .. } => effects.step(partition.key(), Step::Copy),
+                // A machine gives up a response that never comes, and then may compare its log for as long as the source is away.
+                state if state.goes_on() => effects.step(partition.key(), Step::Advance),
+                _ => {}
+            }
+        }
+        self.take_steps();
+        self.verifier
+            .send(&mut self.partitions, now, &self.cx, &mut self.effects);
+        // Operators wait for changed states.
+        if status::has_new_states(&self.partitions, keys.is_empty(), &self.cx) {
+            status::publish(&self.partitions, &self.limits(), now, &self.cx);
+        }
+    }
+
+    fn limits(&self) -> Limits {
+        Limits {
+            rate: self
+                .fetchers
+                .rate_limit_reason()
+                .or_else(|| self.appenders.rate_limit_reason()),
+            backing_off: self.appenders.backing_off(),
+        }
+    }
 }

@@ -117,8 +117,8 @@ mod tests {
             end_offset,
         };
         let gap = |end_offset| Beginning::Gap { end_offset };
-        // The life, whether the partition is new, the cursor, the starts of both logs, and what comes next.
-        for (life, is_new, cursor, source, destination, next) in [
+        // The current, whether the partition is new, the cursor, the starts of both logs, and what comes next.
+        for (current, is_new, cursor, source, destination, next) in [
             (aligning(true, None), true, 0, 0, 0, Beginning::Record),
             (aligning(true, None), true, 0, 50, 0, prefix(50, 50)),
             // A part of the prefix is there, or all of it.
@@ -143,8 +143,8 @@ mod tests {
         ] {
             let mut logs = Logs::default();
             logs.compared(source, destination);
-            let found = life.beginning(cursor, &logs, is_new);
-            assert_eq!(found, next, "{life:?} {is_new} {cursor} {logs:?}");
+            let found = current.beginning(cursor, &logs, is_new);
+            assert_eq!(found, next, "{current:?} {is_new} {cursor} {logs:?}");
         }
     }
 
@@ -158,8 +158,8 @@ mod tests {
             trim: Trim::Idle,
         };
         let far = TRIM_EVERY * 3;
-        // The life, the recorded state, the source's start, the destination's high watermark, and the wanted start.
-        for (life, recorded, source, replicated, wanted) in [
+        // The current, the recorded state, the source's start, the destination's high watermark, and the wanted start.
+        for (current, recorded, source, replicated, wanted) in [
             (State::aligning().copying(), Mirroring, 0, 40, None),
             (State::aligning().copying(), Mirroring, 30, 40, Some(30)),
             (State::aligning().copying(), Mirroring, 50, 40, Some(40)),
@@ -180,8 +180,8 @@ mod tests {
             let mut logs = Logs::default();
             logs.compared(source, 0);
             logs.destination_high_watermark = Some(replicated);
-            let found = life.wanted_start(&logs, recorded);
-            assert_eq!(found, wanted, "{life:?} {recorded} {logs:?}");
+            let found = current.wanted_start(&logs, recorded);
+            assert_eq!(found, wanted, "{current:?} {recorded} {logs:?}");
         }
     }
 }

@@ -43,13 +43,13 @@ impl Cause {
 pub struct Failure<T> {
     /// The reason, in words.
     pub reason: String,
-    /// What ends the failure.
+    /// How the failure ends.
     pub way_out: Recovery<T>,
     /// The state topic has this failure. If it has another state than FAILED, that state is newer.
     pub written: bool,
 }
 
-/// What ends a failure.
+/// The end of a failure.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Recovery<T> {
     /// A retry at this time.
@@ -64,7 +64,7 @@ pub enum Recovery<T> {
 }
 
 impl<T: TimePoint> Recovery<T> {
-    /// What ends a new failure after `attempts` failures in a row. `jitter` is from 0 to 1.
+    /// The recovery from a new failure after `attempts` failures in a row. `jitter` is from 0 to 1.
     pub fn of_new(cause: Cause, attempts: u32, policy: &RetryPolicy, now: T, jitter: f64) -> Self {
         match cause {
             Cause::Passing if !policy.exhausted(attempts) => {
@@ -75,7 +75,7 @@ impl<T: TimePoint> Recovery<T> {
         }
     }
 
-    /// What ends a failure of an earlier owner, who recorded this number of failures in a row; -1 if an operator has to act.
+    /// The recovery from a failure of an earlier owner, who recorded this number of failures in a row; -1 if an operator has to act.
     pub fn of_recorded(attempts: i16, policy: &RetryPolicy, now: T, jitter: f64) -> Self {
         match u32::try_from(attempts) {
             Ok(attempts) if !policy.exhausted(attempts) => {

@@ -38,7 +38,7 @@ impl<T: TimePoint> Progress<T> {
     }
 
     /// Takes the destination's high watermark, and whether the partition waits for anything.
-    pub(crate) fn look(
+    pub(crate) fn update(
         &mut self,
         now: T,
         high_watermark: Option<i64>,
@@ -84,7 +84,7 @@ mod tests {
             (981, 7, true, still(921)),
             (982, 7, false, Some(Motion::GoesOn)),
         ] {
-            let found = progress.look(seconds(now), Some(high_watermark), waits);
+            let found = progress.update(seconds(now), Some(high_watermark), waits);
             assert_eq!(found, news, "{now}");
         }
     }

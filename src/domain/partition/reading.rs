@@ -1,12 +1,12 @@
-//! The next offset to read at the source, and what stands in the way there. Must not read.
+//! The next offset to read at the source, and the problem there. Must not read.
 
 use crate::domain::types::LeaderEpoch;
 
-/// From this many consecutive answers without a batch on, something is wrong. Fewer can happen when other partitions take all the room of an
-/// answer.
-const EMPTY_ANSWERS: u32 = 3;
+/// From this many consecutive responses without a batch on, something is wrong. Fewer can happen when other partitions take all the room of a
+/// response.
+const EMPTY_RESPONSES: u32 = 3;
 
-/// Damaged answers in a row before the partition is FAILED.
+/// Damaged responses in a row before the partition is FAILED.
 const DAMAGED_AT_MOST: u32 = 3;
 
 /// The next offset to read at the source.
@@ -16,22 +16,22 @@ pub struct Reading {
     pub offset: i64,
     /// The source's epoch of the batch before it.
     pub epoch: LeaderEpoch,
-    obstacle: Obstacle,
+    problem: Problem,
 }
 
-/// What stands in the way at the next offset.
+/// The problem at the next offset.
 #[derive(Clone, Debug, PartialEq, Eq)]
-enum Obstacle {
+enum Problem {
     None,
-    /// Consecutive answers without a batch, although the source has offsets there.
+    /// Consecutive responses without a batch, although the source has offsets there.
     Silence {
-        answers: u32,
+        responses: u32,
         /// truemirror is finding out whether a batch of an open transaction proves a hole.
         is_probed: bool,
     },
-    /// Consecutive damaged answers.
+    /// Consecutive damaged responses.
     Damage {
-        answers: u32,
+        responses: u32,
     },
     /// The source's leader has the records, but does not know their epoch.
     UnknownEpoch,
@@ -49,82 +49,85 @@ impl Reading {
         Self {
             offset,
             epoch,
-            obstacle: Obstacle::None,
+            problem: Problem::None,
         }
     }
 
     /// The source has answered without a batch, although it has offsets there. True if it must be found out whether a batch of an open
     /// transaction comes next.
     pub fn is_silent(&mut self, has_open_transactions: bool) -> bool {
-        let before = match self.obstacle {
-            Obstacle::None => 0,
-            Obstacle::Silence { answers, .. } => answers,
-            // An answer without a batch says nothing new about this one.
-            Obstacle::Damage { .. } | Obstacle::UnknownEpoch | Obstacle::Batch { .. } => {
+        let before = match self.problem {
+            Problem::None => 0,
+            Problem::Silence { responses, .. } => responses,
+            // A response without a batch says nothing new about this one.
+            Problem::Damage { .. } | Problem::UnknownEpoch | Problem::Batch { .. } => {
                 return false;
             }
         };
-        let answers = before.saturating_add(1);
+        let responses = before.saturating_add(1);
         let was_probed = self.is_probed();
-        let is_probed = was_probed || answers >= EMPTY_ANSWERS && has_open_transactions;
-        self.obstacle = Obstacle::Silence { answers, is_probed };
+        let is_probed = was_probed || responses >= EMPTY_RESPONSES && has_open_transactions;
+        self.problem = Problem::Silence {
+            responses,
+            is_probed,
+        };
         is_probed && !was_probed
     }
 
     /// True while truemirror is finding out whether a batch of an open transaction comes next.
     pub fn is_probed(&self) -> bool {
-        matches!(self.obstacle, Obstacle::Silence { is_probed, .. } if is_probed)
+        matches!(self.problem, Problem::Silence { is_probed, .. } if is_probed)
     }
 
     /// The source need not have a batch there now.
     pub fn may_be_silent(&mut self) {
-        if let Obstacle::Silence { .. } = self.obstacle {
-            self.obstacle = Obstacle::None;
+        if let Problem::Silence { .. } = self.problem {
+            self.problem = Problem::None;
         }
     }
 
     /// The search for a batch of an open transaction has ended.
     pub fn end_probe(&mut self) {
-        if let Obstacle::Silence { is_probed, .. } = &mut self.obstacle {
+        if let Problem::Silence { is_probed, .. } = &mut self.problem {
             *is_probed = false;
         }
     }
 
     /// True if the source owes a batch.
     pub fn lacks_batch(&self) -> bool {
-        matches!(self.obstacle, Obstacle::Silence { answers, .. } if answers >= EMPTY_ANSWERS)
+        matches!(self.problem, Problem::Silence { responses, .. } if responses >= EMPTY_RESPONSES)
     }
 
     /// The source has sent a damaged batch. True if it may send a whole one the next time.
     pub fn is_damaged(&mut self) -> bool {
-        let before = match self.obstacle {
-            Obstacle::Damage { answers } => answers,
+        let before = match self.problem {
+            Problem::Damage { responses } => responses,
             _ => 0,
         };
-        let answers = before.saturating_add(1);
-        self.obstacle = Obstacle::Damage { answers };
-        answers <= DAMAGED_AT_MOST
+        let responses = before.saturating_add(1);
+        self.problem = Problem::Damage { responses };
+        responses <= DAMAGED_AT_MOST
     }
 
     /// The source's leader does not know the epoch. Both logs are compared by their records.
     pub fn epoch_is_unknown(&mut self) {
-        self.obstacle = Obstacle::UnknownEpoch;
+        self.problem = Problem::UnknownEpoch;
     }
 
     /// True if the source's leader does not know the epoch.
     pub fn has_unknown_epoch(&self) -> bool {
-        self.obstacle == Obstacle::UnknownEpoch
+        self.problem == Problem::UnknownEpoch
     }
 
     /// The batch there cannot be copied. The partition fails once everything in front of it is appended.
     pub fn block(&mut self, kind: &'static str, reason: String) {
-        self.obstacle = Obstacle::Batch { kind, reason };
+        self.problem = Problem::Batch { kind, reason };
     }
 
     /// Why the batch there cannot be copied: the kind of the failure, and the reason.
     pub fn blocked(&self) -> Option<(&'static str, &str)> {
-        match &self.obstacle {
-            Obstacle::Batch { kind, reason } => Some((kind, reason)),
+        match &self.problem {
+            Problem::Batch { kind, reason } => Some((kind, reason)),
             _ => None,
         }
     }
@@ -149,7 +152,7 @@ mod tests {
     }
 
     #[test]
-    fn a_batch_that_stays_damaged_is_given_up_although_empty_answers_come_between() {
+    fn a_batch_that_stays_damaged_is_given_up_although_empty_responses_come_between() {
         let mut reading = Reading::at(10, LeaderEpoch(1));
         for may_heal in [true, true, true, false] {
             assert!(!reading.is_silent(true));

@@ -1,4 +1,4 @@
-//! The way of a partition to STOPPED: the last records, the last answers, the fence and its replication. Must not do the tasks.
+//! The way of a partition to STOPPED: the last records, the last responses, the fence and its replication. Must not do the tasks.
 //!
 //! The fence is a control record behind which the broker refuses late appends.
 //!
@@ -15,7 +15,7 @@ use super::undecided::Undecided;
 use crate::domain::failover::source_liveness;
 
 /// The pause before the source is asked again that did not answer.
-const ASKED_AGAIN: Duration = Duration::from_millis(200);
+const RETRY_PAUSE: Duration = Duration::from_millis(200);
 
 /// A point in time.
 pub trait TimePoint: Copy + Ord + Add<Duration, Output = Self> {}
@@ -27,7 +27,7 @@ impl<T: Copy + Ord + Add<Duration, Output = T>> TimePoint for T {}
 pub enum Stop<T> {
     /// The last records are copied.
     CatchUp(CatchUp<T>),
-    /// All decided records are copied. After the last answers, the source is asked for its undecided offsets.
+    /// All decided records are copied. After the last responses, the source is asked for its undecided offsets.
     AskUndecided {
         /// The source had undecided offsets up to this one, exclusive.
         end: i64,
@@ -36,7 +36,7 @@ pub enum Stop<T> {
         /// The source is not asked before this time; `None` while it is being asked.
         ask_at: Option<T>,
     },
-    /// Nothing more is fetched or sent, and the last answers are awaited.
+    /// Nothing more is fetched or sent, and the last responses are awaited.
     Drain,
     /// The fence is being written.
     Fence {
@@ -86,7 +86,7 @@ pub enum Goal {
 
 /// The facts that decide the next task.
 #[derive(Clone, Copy, Debug)]
-pub struct Inputs<T> {
+pub struct StopInputs<T> {
     /// The current time.
     pub now: T,
     /// The next offset after the last acknowledged record.
@@ -95,7 +95,7 @@ pub struct Inputs<T> {
     pub cursor: Option<i64>,
     /// The append machine knows where the destination's log ends.
     pub is_positioned: bool,
-    /// No answer of the destination is awaited.
+    /// No response of the destination is awaited.
     pub is_silent: bool,
     /// Only the source keeps the partition waiting.
     pub lacks_records: bool,
@@ -111,7 +111,7 @@ pub struct Inputs<T> {
     pub may_write: bool,
 }
 
-impl<T> Inputs<T> {
+impl<T> StopInputs<T> {
     /// The end of the records that no election can remove. With acks=1 an acknowledged record can still be lost.
     fn replicated(&self) -> i64 {
         self.copied.min(self.high_watermark.unwrap_or(0))
@@ -121,7 +121,7 @@ impl<T> Inputs<T> {
 /// The next task of a stop.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Task {
-    /// An answer or the next tick is awaited.
+    /// A response or the next tick is awaited.
     Wait,
     /// Ask the source where its log ends.
     AskEnds,
@@ -168,18 +168,18 @@ impl<T: TimePoint> Stop<T> {
     }
 
     /// Takes the steps that are due, up to the next task. Call it again after the task.
-    pub fn next(&mut self, scene: &Inputs<T>) -> Task {
-        let now = scene.now;
+    pub fn next(&mut self, inputs: &StopInputs<T>) -> Task {
+        let now = inputs.now;
         match self {
             Self::CatchUp(last) => {
-                let Some(behind) = last.goal.reached(scene.replicated()) else {
-                    let task = last.wait(scene);
+                let Some(behind) = last.goal.reached(inputs.replicated()) else {
+                    let task = last.wait(inputs);
                     if task == Task::GiveUp {
                         *self = Self::Drain;
                     }
                     return task;
                 };
-                *self = match scene.replicated() < behind {
+                *self = match inputs.replicated() < behind {
                     true => Self::AskUndecided {
                         end: behind,
                         since: now,
@@ -190,29 +190,29 @@ impl<T: TimePoint> Stop<T> {
                 Task::StandStill
             }
             Self::AskUndecided { end, ask_at, .. } => {
-                if !scene.is_silent || ask_at.is_none_or(|at| at > now) {
+                if !inputs.is_silent || ask_at.is_none_or(|at| at > now) {
                     return Task::Wait;
                 }
-                if scene.copied >= *end {
-                    if scene.replicated() < *end {
+                if inputs.copied >= *end {
+                    if inputs.replicated() < *end {
                         return Task::Wait;
                     }
                     *self = Self::Drain;
-                    return self.next(scene);
+                    return self.next(inputs);
                 }
                 *ask_at = None;
-                Task::AskUndecided(scene.copied..*end)
+                Task::AskUndecided(inputs.copied..*end)
             }
-            Self::Drain if scene.is_silent && scene.may_decide => match scene.cursor {
-                None if scene.is_same_topic => {
+            Self::Drain if inputs.is_silent && inputs.may_decide => match inputs.cursor {
+                None if inputs.is_same_topic => {
                     *self = Self::Fence { offset: None };
                     Task::LookAnew
                 }
-                cursor => self.fence(cursor.unwrap_or(scene.copied), scene),
+                cursor => self.fence(cursor.unwrap_or(inputs.copied), inputs),
             },
-            Self::Fence { offset: None } if scene.is_silent && scene.may_decide => {
-                match scene.cursor {
-                    Some(cursor) => self.fence(cursor, scene),
+            Self::Fence { offset: None } if inputs.is_silent && inputs.may_decide => {
+                match inputs.cursor {
+                    Some(cursor) => self.fence(cursor, inputs),
                     None => Task::Wait,
                 }
             }
@@ -220,12 +220,12 @@ impl<T: TimePoint> Stop<T> {
                 let end = *end;
                 self.end(end, false)
             }
-            Self::Replicate { end } if scene.high_watermark >= Some(*end) => {
+            Self::Replicate { end } if inputs.high_watermark >= Some(*end) => {
                 let end = *end;
                 self.end(end, true)
             }
             // The write of STOPPED may have been refused because another process wrote at that moment.
-            Self::End { end } if scene.may_write => Task::Write { end: *end },
+            Self::End { end } if inputs.may_write => Task::Write { end: *end },
             Self::Drain
             | Self::Fence { .. }
             | Self::Unfenced { .. }
@@ -234,8 +234,8 @@ impl<T: TimePoint> Stop<T> {
         }
     }
 
-    fn fence(&mut self, offset: i64, scene: &Inputs<T>) -> Task {
-        if !scene.is_same_topic {
+    fn fence(&mut self, offset: i64, inputs: &StopInputs<T>) -> Task {
+        if !inputs.is_same_topic {
             return self.end(offset, false);
         }
         *self = Self::Fence {
@@ -287,7 +287,7 @@ impl<T: TimePoint> Stop<T> {
     pub fn source_was_silent(&mut self, now: T) {
         match self {
             Self::CatchUp(CatchUp { ask_at, .. }) | Self::AskUndecided { ask_at, .. } => {
-                *ask_at = Some(now + ASKED_AGAIN);
+                *ask_at = Some(now + RETRY_PAUSE);
             }
             _ => {}
         }
@@ -332,18 +332,18 @@ impl<T: TimePoint> CatchUp<T> {
 
     /// The goal is not reached. A partition is not fetched while the destination is slow, and then hears nothing from the source. So a
     /// silent source is asked before it counts as gone.
-    fn wait(&mut self, scene: &Inputs<T>) -> Task {
-        let before = self.starved.filter(|(_, copied)| *copied == scene.copied);
-        let is_starved = scene.lacks_records && self.goal.reached(scene.copied).is_none();
-        self.starved = is_starved.then(|| before.unwrap_or((scene.now, scene.copied)));
+    fn wait(&mut self, inputs: &StopInputs<T>) -> Task {
+        let before = self.starved.filter(|(_, copied)| *copied == inputs.copied);
+        let is_starved = inputs.lacks_records && self.goal.reached(inputs.copied).is_none();
+        self.starved = is_starved.then(|| before.unwrap_or((inputs.now, inputs.copied)));
         if self
             .starved
-            .is_some_and(|(since, _)| since + source_liveness::RECORDS < scene.now)
+            .is_some_and(|(since, _)| since + source_liveness::RECORDS < inputs.now)
         {
             return Task::GiveUp;
         }
-        let wants = self.goal == Goal::Unknown && scene.is_positioned || scene.source_is_silent;
-        if wants && self.ask_at.is_some_and(|at| at <= scene.now) {
+        let wants = self.goal == Goal::Unknown && inputs.is_positioned || inputs.source_is_silent;
+        if wants && self.ask_at.is_some_and(|at| at <= inputs.now) {
             self.ask_at = None;
             return Task::AskEnds;
         }
@@ -357,7 +357,7 @@ mod tests {
     use crate::domain::partition::Hidden;
     use crate::domain::types::ProducerId;
 
-    type Change = fn(&mut Inputs<Duration>);
+    type Change = fn(&mut StopInputs<Duration>);
 
     fn ends(last_stable_offset: i64, high_watermark: i64) -> SourceEnds {
         SourceEnds {
@@ -367,8 +367,8 @@ mod tests {
     }
 
     /// A copy that ends at offset 10. The source and the destination answer, and nothing is awaited.
-    fn quiet() -> Inputs<Duration> {
-        Inputs {
+    fn quiet() -> StopInputs<Duration> {
+        StopInputs {
             now: Duration::from_secs(100),
             copied: 10,
             cursor: Some(10),
@@ -389,18 +389,18 @@ mod tests {
 
     #[test]
     fn everything_that_the_source_had_comes_before_the_fence() {
-        let mut scene = quiet();
-        let mut stop = Stop::begin(true, scene.now);
-        assert_eq!(stop.next(&scene), Task::AskEnds);
-        assert_eq!(stop.next(&scene), Task::Wait, "asked once");
-        stop.source_answered(ends(20, 25), true, scene.now);
-        assert_eq!(stop.next(&scene), Task::Wait);
-        scene.copied = 20;
-        assert_eq!(stop.next(&scene), Task::Wait, "not replicated");
-        scene.high_watermark = Some(20);
-        assert_eq!(stop.next(&scene), Task::StandStill);
-        assert_eq!(stop.next(&scene), Task::AskUndecided(20..25));
-        assert_eq!(stop.next(&scene), Task::Wait, "asked once");
+        let mut inputs = quiet();
+        let mut stop = Stop::begin(true, inputs.now);
+        assert_eq!(stop.next(&inputs), Task::AskEnds);
+        assert_eq!(stop.next(&inputs), Task::Wait, "asked once");
+        stop.source_answered(ends(20, 25), true, inputs.now);
+        assert_eq!(stop.next(&inputs), Task::Wait);
+        inputs.copied = 20;
+        assert_eq!(stop.next(&inputs), Task::Wait, "not replicated");
+        inputs.high_watermark = Some(20);
+        assert_eq!(stop.next(&inputs), Task::StandStill);
+        assert_eq!(stop.next(&inputs), Task::AskUndecided(20..25));
+        assert_eq!(stop.next(&inputs), Task::Wait, "asked once");
         let undecided = Undecided {
             end_offset: 25,
             hidden: vec![Hidden {
@@ -409,22 +409,22 @@ mod tests {
                 end_offset: None,
             }],
         };
-        stop = Stop::catch_up(Goal::Undecided(undecided), scene.now);
+        stop = Stop::catch_up(Goal::Undecided(undecided), inputs.now);
         assert!(stop.undecided().is_some());
-        assert_eq!(stop.next(&scene), Task::Wait);
-        (scene.copied, scene.cursor, scene.high_watermark) = (25, Some(25), Some(25));
-        assert_eq!(stop.next(&scene), Task::StandStill);
-        assert_eq!(stop.next(&scene), Task::Fence);
-        assert_eq!(stop.next(&scene), Task::Wait, "written once");
+        assert_eq!(stop.next(&inputs), Task::Wait);
+        (inputs.copied, inputs.cursor, inputs.high_watermark) = (25, Some(25), Some(25));
+        assert_eq!(stop.next(&inputs), Task::StandStill);
+        assert_eq!(stop.next(&inputs), Task::Fence);
+        assert_eq!(stop.next(&inputs), Task::Wait, "written once");
         // The report about the last records can come late.
         stop.acknowledged(25);
         assert_eq!(stop, Stop::Fence { offset: Some(25) });
         stop.acknowledged(26);
-        assert_eq!(stop.next(&scene), Task::Wait, "not replicated");
-        scene.high_watermark = Some(26);
+        assert_eq!(stop.next(&inputs), Task::Wait, "not replicated");
+        inputs.high_watermark = Some(26);
         let (end, fenced) = (26, true);
-        assert_eq!(stop.next(&scene), Task::Report { end, fenced });
-        assert_eq!(stop.next(&scene), Task::Write { end });
+        assert_eq!(stop.next(&inputs), Task::Report { end, fenced });
+        assert_eq!(stop.next(&inputs), Task::Write { end });
     }
 
     #[test]
@@ -496,26 +496,26 @@ mod tests {
             (Stop::End { end: 10 }, |s| s.may_write = false, Task::Wait),
         ];
         for (mut stop, change, wanted) in table {
-            let (mut scene, before) = (quiet(), stop.clone());
-            change(&mut scene);
-            assert_eq!(stop.next(&scene), wanted, "{before:?} {scene:?}");
+            let (mut inputs, before) = (quiet(), stop.clone());
+            change(&mut inputs);
+            assert_eq!(stop.next(&inputs), wanted, "{before:?} {inputs:?}");
         }
     }
 
     #[test]
     fn a_source_that_sends_no_records_is_given_up_unless_some_came_meanwhile() {
         for (copied_meanwhile, wanted) in [(10, Task::GiveUp), (11, Task::Wait)] {
-            let mut scene = Inputs {
+            let mut inputs = StopInputs {
                 lacks_records: true,
                 ..quiet()
             };
             let mut stop = catch_up(Goal::Decided(ends(50, 50)));
-            assert_eq!(stop.next(&scene), Task::Wait);
-            scene.now += source_liveness::RECORDS;
-            scene.copied = copied_meanwhile;
-            assert_eq!(stop.next(&scene), Task::Wait);
-            scene.now += Duration::from_secs(1);
-            assert_eq!(stop.next(&scene), wanted);
+            assert_eq!(stop.next(&inputs), Task::Wait);
+            inputs.now += source_liveness::RECORDS;
+            inputs.copied = copied_meanwhile;
+            assert_eq!(stop.next(&inputs), Task::Wait);
+            inputs.now += Duration::from_secs(1);
+            assert_eq!(stop.next(&inputs), wanted);
         }
     }
 

@@ -101,11 +101,11 @@ mod tests {
 
     #[test]
     fn a_pause_and_a_stop_await_the_removal_of_the_state_before() {
-        let mut life = State::aligning();
-        life.set_trim(Trim::InFlight);
-        let life = life.copying();
-        assert_eq!(life.draining(After::Pause).trim(), Trim::InFlight);
-        let life = life.stopping(PartitionState::Mirroring, true, true, Duration::ZERO);
-        assert_eq!(life.trim(), Trim::InFlight);
+        let mut current = State::aligning();
+        current.set_trim(Trim::InFlight);
+        let current = current.copying();
+        assert_eq!(current.draining(After::Pause).trim(), Trim::InFlight);
+        let current = current.stopping(PartitionState::Mirroring, true, true, Duration::ZERO);
+        assert_eq!(current.trim(), Trim::InFlight);
     }
 }

@@ -27,7 +27,7 @@ use super::log::Log;
 use crate::domain::types::{BrokerId, LeaderEpoch, TopicId};
 use crate::kafka::cluster::Side;
 use crate::kafka::connect::{Address, BoxStream, Connect, ConnectError};
-use crate::mirror::rig::{DESTINATION_TOPIC_ID, SOURCE_TOPIC_ID};
+use crate::mirror::tests::{DESTINATION_TOPIC_ID, SOURCE_TOPIC_ID};
 use crate::wire::api::api_versions::{ApiVersion, ApiVersionsRequest, ApiVersionsResponse};
 use crate::wire::api::delete_records::{
     DeleteRecordsPartitionResult, DeleteRecordsRequest, DeleteRecordsResponse,

@@ -20,8 +20,8 @@ use crate::kafka::connect::Connect;
 use crate::kafka::contact::Contact;
 use crate::kafka::group::{GroupHandle, Membership};
 use crate::metrics::Metrics;
-use crate::mirror::rig::{Channels, parts};
 use crate::mirror::run;
+use crate::mirror::tests::{Channels, parts};
 
 /// The group gives the partition to another member if its owner does not release it for so long.
 const RELEASE: Duration = Duration::from_secs(30);

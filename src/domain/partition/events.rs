@@ -1,0 +1,181 @@
+//! The inputs and outputs of [`Lifecycle::on`](super::Lifecycle::on). Must not decide.
+
+use std::ops::Range;
+
+use super::beginning::Prefix;
+use super::failure::{Cause, Failure};
+use super::logs::SourceEnds;
+use super::recorded::{Desired, Recorded};
+use super::retry::RetryPolicy;
+use super::stop::StopInputs;
+use super::undecided::Undecided;
+use super::waits::{HeldBack, Incomparable, Trim};
+use crate::domain::append::AppendMachine;
+use crate::domain::failback::recreate::OnDivergence;
+use crate::domain::shard::PartitionWrite;
+use crate::domain::topics::desired::TopicEntry;
+use crate::domain::types::{TopicId, TopicPartition};
+
+/// A cause for a change of a partition's state. `T` is a point in time.
+#[derive(Clone, Debug)]
+pub(crate) enum Event<T> {
+    /// The partition belongs to this process. Its topic may have failed, recovered or been replaced.
+    Assigned { is_replaced: bool },
+    /// The group gives the partition to another process.
+    Revoked,
+    /// The state topic has a new desired state.
+    Desired(Desired),
+    /// The state topic has a state that this process has not written.
+    Read,
+    /// The state topic has accepted a write, so its effect may follow.
+    Written,
+    /// Takes the next step from the recorded state to the desired state.
+    Reconcile,
+    /// `kind` is the label of the error in the metrics.
+    Error {
+        kind: &'static str,
+        reason: String,
+        cause: Cause,
+    },
+    /// The timer of a retry has fired.
+    RetryDue,
+    /// All epochs of the producer id are used.
+    ProducerIdExhausted,
+
+    /// Both logs agree. `unread`: the destination has no record that a consumer could have read.
+    Compared { unread: bool },
+    /// Both logs cannot be compared now.
+    Incomparable(Incomparable<T>),
+    /// The append machine has found the end of the destination's log.
+    Positioned,
+    /// The source has a record where the destination has the control record of a stop.
+    SourceContinued,
+    /// The prefix that must be filled before the first record.
+    Prefix(Option<Prefix<T>>),
+    /// Begins to copy, if the logs agree and the topic's configs are held.
+    Copy,
+    /// The destination has all offsets below this offset.
+    Acknowledged(i64),
+    /// Since when a new leader of the source has not confirmed that it has the copied records.
+    SourceLeader { unconfirmed_since: Option<T> },
+    /// Open transactions of the source hold the partition back, or no longer do.
+    HeldBack(Option<HeldBack<T>>),
+    /// A DeleteRecords request was sent, or has failed.
+    Trim(Trim<T>),
+    /// The destination's log starts at this offset now.
+    Trimmed(i64),
+
+    /// The partition awaits no response of the destination.
+    Drained,
+    /// Takes the next step of a stop.
+    StopStep(StopInputs<T>),
+    /// The source has told a stop where its log ends.
+    SourceEnds(SourceEnds),
+    /// The source has told a stop which transactions are open.
+    Undecided(Undecided),
+    /// A request of a stop has got no response, and is repeated.
+    SourceSilent,
+    /// The stop goes on without the last records.
+    GiveUp(Shortfall),
+    /// The destination refuses the fence. Appends of a former owner can arrive until this time.
+    FenceRefused { until: T },
+}
+
+/// The time of an event, and the facts that hold at this time.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Now<'a, T> {
+    pub(crate) time: T,
+    pub(crate) mirror: &'a str,
+    pub(crate) name: &'a TopicPartition,
+    pub(crate) retry: &'a RetryPolicy,
+    pub(crate) on_divergence: OnDivergence,
+    pub(crate) recorded: &'a Recorded,
+    pub(crate) machine: &'a AppendMachine,
+    pub(crate) topic: Option<&'a TopicEntry>,
+    pub(crate) destination_topic_id: TopicId,
+    /// The recorded failure is about an earlier destination topic.
+    pub(crate) is_failure_outdated: bool,
+    /// False while the mirror begins or ends.
+    pub(crate) may_start: bool,
+}
+
+/// The work that follows an event, in order.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Effect<T> {
+    /// Queue a write to the state topic.
+    Write(PartitionWrite),
+    /// Replace the append machine, and drop the queue and all responses.
+    EndWork,
+    /// The same, and the new machine reads the end of the destination's log.
+    Restart,
+    /// Stop fetching, sending and filling.
+    StandStill,
+    /// Send [`Event::RetryDue`] at this time.
+    RetryAt(T),
+    /// Send [`Event::Reconcile`].
+    Reconcile,
+    /// Send [`Event::Copy`].
+    Copy,
+    /// Send [`Event::StopStep`] or [`Event::Drained`].
+    Advance,
+    Fetch,
+    Append,
+    /// Request that the configs of the topic are held.
+    HoldConfigs,
+    /// Tell the group that the partition is free, and forget it.
+    Release,
+
+    /// A stop begins to copy the last records.
+    CatchUp,
+    /// A stop leaves records at the source.
+    LeaveBehind(Shortfall),
+    /// Read the ends of the source's log.
+    ReadSourceEnds,
+    /// The same, only for the WARN. The stop does not wait for the response.
+    CountMissing,
+    /// Read the transactions of the source in this range.
+    ReadUndecided(Range<i64>),
+    /// Fetch again from the end of the copy.
+    DropQueue,
+    /// Write the fence.
+    Fence,
+    /// Write STOPPED with the end of the destination's log.
+    WriteStopped(i64),
+
+    /// For the log and the metrics.
+    Report(Report<T>),
+}
+
+/// A change that operators should see.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Report<T> {
+    Mirroring { offset: i64 },
+    Resting,
+    NextProducerId { generation: i32 },
+    Stopped { end: i64, fenced: bool },
+    Failed(FailureReport<T>),
+}
+
+/// A new failure.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct FailureReport<T> {
+    pub(crate) kind: &'static str,
+    pub(crate) failure: Failure<T>,
+    /// Failures in a row before this failure.
+    pub(crate) attempt: u32,
+    /// The log has this reason already, or an earlier attempt.
+    pub(crate) is_repeated: bool,
+    /// The mirror's coordinator applies `on_divergence`, and reports it.
+    pub(crate) is_repaired: bool,
+}
+
+/// Why a stop does not copy the last records.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Shortfall {
+    SourceGone,
+    NeverMirroring,
+    /// The source did not send the offsets behind its last stable offset.
+    Undecided,
+    /// An error or a state, as a message.
+    Other(String),
+}

@@ -1,0 +1,580 @@
+//! The only code that changes the state of a partition: [`Lifecycle::on`]. Must not carry out an effect.
+
+use super::events::{Effect, Event, FailureReport, Now, Report, Shortfall};
+use super::failure::{Cause, Failure, Recovery};
+use super::recorded::{Desired, write_failed, write_state};
+use super::state::{After, Inputs, Next, State};
+use super::stop::{Goal, Stop, StopInputs, Task, TimePoint};
+use super::waits::Trim;
+use crate::domain::failback::recreate::{OnDivergence, divergence};
+use crate::domain::failover::source_liveness;
+use crate::domain::shard::PartitionWrite;
+use crate::domain::state_topic::state::{DesiredState, PartitionState};
+use crate::domain::state_topic::values::Divergence;
+use crate::domain::status::with_command;
+use crate::domain::topics::desired::TopicGate;
+
+/// The reason of a partition whose topic truemirror recreates because another partition of the topic differs.
+const WAITS_FOR_RECREATION: &str = "the destination topic is being deleted and created anew, because another partition of the topic differs \
+                                    from the source; truemirror then continues by itself";
+
+/// The same while truemirror removes the records that only the destination topic has.
+const WAITS_FOR_TRUNCATION: &str = "truemirror removes records that only the destination topic has, because another partition of the topic \
+                                    differs from the source; truemirror then continues by itself";
+
+/// Most events have no effect, and an empty `Vec` allocates nothing.
+type Effects<T> = Vec<Effect<T>>;
+
+/// The state of a partition in the process that owns it. `T` is a point in time.
+#[derive(Debug)]
+pub(crate) struct Lifecycle<T> {
+    state: State<T>,
+    /// `None` until the state topic was read.
+    desired: Option<Desired>,
+    /// Failures since the last successful append.
+    attempts: u32,
+    /// The first offset at which the destination differs from the source.
+    differs_from: Option<i64>,
+    /// From 0 to 1. Keeps partitions from retrying together.
+    jitter: f64,
+}
+
+impl<T> Now<'_, T> {
+    fn is_held(&self) -> bool {
+        self.topic
+            .is_some_and(|topic| matches!(topic.gate, TopicGate::Held(_)))
+    }
+}
+
+impl<T: TimePoint> Lifecycle<T> {
+    pub(crate) fn new(jitter: f64) -> Self {
+        Self {
+            state: State::Unknown,
+            desired: None,
+            attempts: 0,
+            differs_from: None,
+            jitter,
+        }
+    }
+
+    pub(crate) fn state(&self) -> &State<T> {
+        &self.state
+    }
+
+    pub(crate) fn desired(&self) -> Option<Desired> {
+        self.desired
+    }
+
+    pub(crate) fn attempts(&self) -> u32 {
+        self.attempts
+    }
+
+    pub(crate) fn differs_from(&self) -> Option<i64> {
+        self.differs_from
+    }
+
+    /// Handles an event. An event that does not fit the state changes nothing.
+    pub(crate) fn on(&mut self, event: Event<T>, now: &Now<'_, T>) -> Effects<T> {
+        let recorded = now.recorded.value();
+        match (event, &mut self.state) {
+            (Event::Assigned { is_replaced }, _) => return self.assigned(is_replaced, now),
+            (Event::Revoked, state) if !state.leaves() => return self.drain(After::Leave),
+            (Event::Desired(desired), _) => self.desired = Some(desired),
+            (Event::Read, _) => {
+                self.attempts = u32::try_from(recorded.retry_attempt).unwrap_or(0);
+                let offset = recorded.divergence.map(|found| found.offset);
+                self.differs_from = offset.filter(|offset| *offset >= 0).or(self.differs_from);
+            }
+            (Event::Written, state) => {
+                if let State::Failed(failure) = state {
+                    failure.written |= recorded.state == PartitionState::Failed;
+                }
+                let copy = self.is_mirroring_desired().then_some(Effect::Copy);
+                return copy.into_iter().chain([Effect::Reconcile]).collect();
+            }
+            // The next owner reconciles a partition that leaves.
+            (Event::Reconcile, state) if !state.leaves() => return self.reconcile(now),
+            (
+                Event::Error {
+                    kind,
+                    reason,
+                    cause,
+                },
+                _,
+            ) => return self.fail(kind, reason, cause, now),
+            (Event::RetryDue, State::Failed(failure)) => {
+                let is_due = failure.retry_at().is_some_and(|at| at <= now.time);
+                if is_due && self.is_mirroring_desired() {
+                    return self.start(now);
+                }
+            }
+            (Event::ProducerIdExhausted, _) => return self.take_next_producer_id(now),
+
+            (Event::Compared { unread: is_unread }, state) => {
+                if let State::Aligning { unread, .. } = state {
+                    *unread = is_unread;
+                }
+                state.set_incomparable(None);
+            }
+            (Event::Incomparable(why), state) => state.set_incomparable(Some(why)),
+            (Event::Positioned, state) => {
+                if let Some(stop) = state.stop_mut() {
+                    stop.resumed();
+                }
+                self.differs_from = self.differs_from.filter(|_| !state.works());
+            }
+            // Only a comparison shows whether both logs still agree.
+            (Event::SourceContinued, state) if state.copies() && now.machine.is_positioned() => {
+                return vec![self.renew(Effect::Restart)];
+            }
+            (Event::Prefix(found), State::Aligning { prefix, .. }) => *prefix = found,
+            (Event::Copy, state) if state.works() => return self.copy(now),
+            (Event::Acknowledged(end), state) => {
+                self.attempts = 0;
+                if let Some(stop) = state.stop_mut() {
+                    stop.acknowledged(end);
+                }
+                if recorded.retry_attempt != 0
+                    && now.recorded.is_settled_at(PartitionState::Mirroring)
+                {
+                    return vec![write_without_attempts(PartitionState::Mirroring)];
+                }
+            }
+            (Event::SourceLeader { unconfirmed_since }, state) if now.recorded.is_settled() => {
+                let next = state.fencing(recorded.state, unconfirmed_since, now.time);
+                return next.map(write).into_iter().collect();
+            }
+            (Event::HeldBack(found), State::Copying { held_back, .. }) => *held_back = found,
+            (Event::Trim(trim), state) => state.set_trim(trim),
+            (Event::Trimmed(start), state) => {
+                state.set_trim(Trim::Idle);
+                if let State::Aligning { prefix, .. } = state
+                    && prefix
+                        .take_if(|prefix| start >= prefix.end_offset)
+                        .is_some()
+                {
+                    return vec![Effect::Copy];
+                }
+            }
+
+            (Event::Drained, State::Draining { after, .. }) => match after {
+                After::Pause if now.recorded.is_settled_at(PartitionState::Pausing) => {
+                    return vec![write(PartitionState::Paused)];
+                }
+                After::Pause => {}
+                After::StandAside => return self.wait_for_repair(now),
+                After::Leave => return vec![Effect::Release],
+            },
+            (Event::StopStep(inputs), _) => return self.continue_stop(&inputs),
+            (Event::SourceEnds(ends), State::Stopping { stop, .. }) => {
+                stop.source_answered(ends, now.machine.is_positioned(), now.time);
+                return vec![Effect::Advance];
+            }
+            (Event::Undecided(found), State::Stopping { stop, .. }) => {
+                *stop = Stop::catch_up(Goal::Undecided(found), now.time);
+                return vec![Effect::DropQueue, Effect::Fetch, Effect::Advance];
+            }
+            (Event::SourceSilent, State::Stopping { stop, .. }) => stop.source_was_silent(now.time),
+            (Event::GiveUp(shortfall), _) => return self.give_up(shortfall),
+            (Event::FenceRefused { until }, State::Stopping { stop, .. }) => {
+                let end = now.machine.acknowledged_end();
+                *stop = Stop::Unfenced { end, until };
+            }
+            _ => {}
+        }
+        Vec::new()
+    }
+
+    fn is_mirroring_desired(&self) -> bool {
+        self.desired.unwrap_or_default().state == DesiredState::Mirroring
+    }
+
+    /// Forgets the waits of the append machine that `effect` replaces.
+    fn renew(&mut self, effect: Effect<T>) -> Effect<T> {
+        self.state.set_incomparable(None);
+        self.state.set_trim(Trim::Idle);
+        effect
+    }
+
+    fn assigned(&mut self, is_replaced: bool, now: &Now<'_, T>) -> Effects<T> {
+        if self.state.leaves() {
+            // The partition came back before its last responses. It takes its next step like a new partition.
+            (self.state, self.desired) = (State::Unknown, None);
+        }
+        if let Some(TopicGate::Failed { reason, permanent }) = now.topic.map(|topic| &topic.gate) {
+            return self.fail_with_topic(reason, *permanent, now);
+        }
+        if self.state.failure().is_some_and(Failure::is_of_topic) {
+            self.state = State::Resting;
+        } else if !is_replaced {
+            return vec![Effect::Copy];
+        }
+        vec![Effect::Reconcile]
+    }
+
+    fn reconcile(&mut self, now: &Now<'_, T>) -> Effects<T> {
+        let desired = self.desired.unwrap_or_default();
+        if desired.recreating.is_some() {
+            return self.drain(After::StandAside);
+        }
+        let is_settled = now.recorded.is_settled();
+        let next = self.state.next(&Inputs {
+            desired: desired.state,
+            recorded: now.recorded.value().state,
+            is_settled,
+            topic_is_another: now.is_failure_outdated,
+        });
+        match (next, &self.state) {
+            (Next::Rest, State::Resting) => vec![Effect::EndWork],
+            (Next::Rest, _) => {
+                self.state = State::Resting;
+                vec![Effect::EndWork, Effect::Report(Report::Resting)]
+            }
+            // A write in flight comes first.
+            (Next::Write(state), _) if is_settled => vec![write(state)],
+            (Next::WriteFailure, State::Failed(failure)) if !self.is_recovered(now) => {
+                vec![Effect::Write(write_failed(&failure.reason, None))]
+            }
+            (Next::GoOn | Next::Write(_) | Next::WriteFailure, _) => Vec::new(),
+            (Next::Stop, State::Stopping { .. }) => vec![Effect::Advance],
+            (Next::Stop, _) => self.begin_stop(now),
+            (Next::Pause, _) => self.drain(After::Pause),
+            (Next::BeginAnew, _) => {
+                self.attempts = 0;
+                vec![write_without_attempts(PartitionState::LogTruncation)]
+            }
+            (Next::Retry, _) => self.adopt_failure(now),
+            (Next::Start, _) => self.start(now),
+        }
+    }
+
+    fn start(&mut self, now: &Now<'_, T>) -> Effects<T> {
+        match now.topic.filter(|_| now.may_start).map(|topic| &topic.gate) {
+            None => Vec::new(),
+            // The topic may have failed while the partition was stopped, so the failure is new for the partition.
+            Some(TopicGate::Failed { reason, permanent }) => {
+                self.fail_with_topic(reason, *permanent, now)
+            }
+            Some(TopicGate::Unheld | TopicGate::Held(_)) => {
+                self.state = State::aligning();
+                vec![Effect::Restart]
+            }
+        }
+    }
+
+    fn copy(&mut self, now: &Now<'_, T>) -> Effects<T> {
+        let (Some(offset), recorded) = (now.machine.cursor(), now.recorded.value()) else {
+            return Vec::new();
+        };
+        if !now.is_held() {
+            // This write tells the mirror's coordinator that the topic is a copy of the source's, so that it holds the topic's configs.
+            let adopt = (recorded.adopted_below < 0 && now.recorded.is_settled()).then(|| {
+                Effect::Write(PartitionWrite {
+                    adopted_below: Some(offset),
+                    ..PartitionWrite::default()
+                })
+            });
+            return adopt.into_iter().chain([Effect::HoldConfigs]).collect();
+        }
+        match self.state {
+            State::Aligning {
+                prefix: Some(_), ..
+            } => vec![Effect::Append],
+            State::Aligning { .. } if recorded.state != PartitionState::Mirroring => {
+                vec![write(PartitionState::Mirroring)]
+            }
+            State::Aligning { .. } => {
+                self.state = self.state.copying();
+                vec![
+                    Effect::Report(Report::Mirroring { offset }),
+                    Effect::Fetch,
+                    Effect::Append,
+                ]
+            }
+            _ => vec![Effect::Fetch, Effect::Append],
+        }
+    }
+
+    /// The partition starts again when the state topic has the new producer id, because later comparisons of the logs must know it.
+    fn take_next_producer_id(&mut self, now: &Now<'_, T>) -> Effects<T> {
+        let generation = now.recorded.value().producer_generation.saturating_add(1);
+        self.state = State::Resting;
+        let write = Effect::Write(PartitionWrite {
+            producer_generation: Some(generation),
+            ..PartitionWrite::default()
+        });
+        vec![
+            Effect::EndWork,
+            Effect::Report(Report::NextProducerId { generation }),
+            write,
+        ]
+    }
+
+    fn drain(&mut self, after: After) -> Effects<T> {
+        self.state = self.state.draining(after);
+        vec![Effect::StandStill, Effect::Advance]
+    }
+
+    // ---- failures
+
+    /// True if a recover is newer than the failure of the topic. `sync` then checks the topic again, and FAILED would undo the recover.
+    fn is_recovered(&self, now: &Now<'_, T>) -> bool {
+        let (partition, recorded) = (now.name.partition, now.recorded.value());
+        !self.state.works()
+            && now
+                .topic
+                .is_some_and(|topic| topic.is_recovered(partition, recorded))
+    }
+
+    /// A partition whose desired state is not known yet is checked again as soon as it is.
+    fn fail_with_topic(
+        &mut self,
+        reason: &str,
+        is_permanent: bool,
+        now: &Now<'_, T>,
+    ) -> Effects<T> {
+        let is_new = self
+            .desired
+            .is_some_and(|desired| desired.state != DesiredState::Stopped)
+            && self
+                .state
+                .failure()
+                .is_none_or(|known| known.reason != reason)
+            && !(is_permanent && self.is_recovered(now));
+        match is_new {
+            true => self.fail(
+                "topic",
+                reason.to_owned(),
+                Cause::Topic { is_permanent },
+                now,
+            ),
+            false => Vec::new(),
+        }
+    }
+
+    fn fail(
+        &mut self,
+        kind: &'static str,
+        mut reason: String,
+        cause: Cause,
+        now: &Now<'_, T>,
+    ) -> Effects<T> {
+        let destination_topic_id = now.destination_topic_id;
+        let mut divergence = None;
+        if let Cause::Diverged { offset } = cause {
+            self.differs_from = Some(offset);
+            divergence = Some(Divergence {
+                destination_topic_id,
+                offset,
+            });
+        }
+        match &self.state {
+            State::Stopping { stop, .. } if stop.is_last() => return Vec::new(),
+            State::Stopping { .. } => return self.stop_after_error(reason),
+            // The next owner, or the next topic, shows whether the failure is still there.
+            State::Draining { after, .. } if *after != After::Pause => {
+                return vec![Effect::Advance];
+            }
+            _ => {}
+        }
+        // Without ids, truemirror cannot tell a deleted topic from a new topic of the same name.
+        let on_divergence = match destination_topic_id.is_zero() {
+            true => OnDivergence::Fail,
+            false => now.on_divergence,
+        };
+        if divergence.is_some() {
+            reason = format!("{reason}; {}", on_divergence.remedy());
+        }
+        let reason = with_command(&reason, now.mirror, &now.name.topic);
+        let attempt = self.attempts;
+        if !matches!(cause, Cause::Topic { .. }) {
+            self.attempts = attempt.saturating_add(1);
+        }
+        let mut effects = vec![Effect::EndWork];
+        // `sync` retries a topic in its next round.
+        if cause
+            != (Cause::Topic {
+                is_permanent: false,
+            })
+        {
+            let attempts = (!cause.is_permanent()).then_some(self.attempts);
+            effects.push(Effect::Write(PartitionWrite {
+                divergence,
+                ..write_failed(&reason, attempts)
+            }));
+        }
+        let is_repeated = attempt > 0
+            || self
+                .state
+                .failure()
+                .is_some_and(|known| known.reason == reason);
+        let failure = Failure {
+            reason,
+            way_out: Recovery::of_new(cause, attempt, now.retry, now.time, self.jitter),
+            written: false,
+        };
+        effects.extend(failure.retry_at().map(Effect::RetryAt));
+        self.state = State::Failed(failure.clone());
+        effects.push(Effect::Report(Report::Failed(FailureReport {
+            kind,
+            failure,
+            attempt,
+            is_repeated,
+            is_repaired: divergence.is_some() && on_divergence != OnDivergence::Fail,
+        })));
+        effects
+    }
+
+    /// The state topic has FAILED, from this owner or an earlier owner.
+    fn adopt_failure(&mut self, now: &Now<'_, T>) -> Effects<T> {
+        let recorded = now.recorded.value();
+        let reason = recorded.error_message.as_deref();
+        if let State::Failed(failure) = &mut self.state {
+            // The retry is planned already. The mirror's coordinator may have extended the reason.
+            if let Some(reason) = reason.filter(|_| now.recorded.is_settled()) {
+                reason.clone_into(&mut failure.reason);
+            }
+            return Vec::new();
+        }
+        let unknown = "the partition failed under an earlier owner, which recorded no reason";
+        let failure = Failure {
+            reason: reason.unwrap_or(unknown).to_owned(),
+            way_out: Recovery::of_recorded(
+                recorded.retry_attempt,
+                now.retry,
+                now.time,
+                self.jitter,
+            ),
+            written: true,
+        };
+        let retry = failure.retry_at().map(Effect::RetryAt);
+        self.state = State::Failed(failure);
+        [Effect::EndWork].into_iter().chain(retry).collect()
+    }
+
+    /// FAILED tells the mirror's coordinator that this partition sends nothing more, so that it may delete or truncate the topic.
+    fn wait_for_repair(&mut self, now: &Now<'_, T>) -> Effects<T> {
+        let Some(destination_topic_id) = self.desired.and_then(|desired| desired.recreating) else {
+            return Vec::new();
+        };
+        let recorded = now.recorded.value();
+        let written = divergence(recorded)
+            .is_some_and(|found| found.destination_topic_id == destination_topic_id);
+        let waits = match now.on_divergence {
+            OnDivergence::Truncate => WAITS_FOR_TRUNCATION,
+            OnDivergence::Fail | OnDivergence::Recreate => WAITS_FOR_RECREATION,
+        };
+        let reason = recorded
+            .error_message
+            .as_deref()
+            .filter(|_| written)
+            .unwrap_or(waits);
+        let write = (!written).then(|| {
+            Effect::Write(PartitionWrite {
+                divergence: Some(Divergence {
+                    destination_topic_id,
+                    offset: -1,
+                }),
+                ..write_failed(reason, None)
+            })
+        });
+        self.state = State::Failed(Failure {
+            reason: reason.to_owned(),
+            way_out: Recovery::Operator,
+            written,
+        });
+        [Effect::EndWork].into_iter().chain(write).collect()
+    }
+
+    // ---- stops
+
+    /// The state topic has STOPPING, from this owner or an earlier owner.
+    fn begin_stop(&mut self, now: &Now<'_, T>) -> Effects<T> {
+        let before = now.recorded.value().previous_state;
+        let shortfall = match (self.state.failure(), before) {
+            (Some(failure), _) => {
+                Shortfall::Other(format!("the partition was FAILED: {}", failure.reason))
+            }
+            (None, PartitionState::LogTruncation) => Shortfall::NeverMirroring,
+            (None, _) => Shortfall::Other(format!("the partition was {before}")),
+        };
+        // STOPPING has replaced the record of an earlier owner's failure, which may have been a difference.
+        let is_countable = before != PartitionState::Failed
+            || self.state != State::Unknown
+            || self.differs_from.is_some();
+        let is_aligned = now.machine.is_positioned() && now.is_held();
+        // Only a request during the stop shows that the source is gone.
+        self.state = self.state.stopping(before, is_aligned, true, now.time);
+        let mut effects = match self.state.copies() {
+            true if now.machine.is_idle() => vec![Effect::CatchUp, self.renew(Effect::Restart)],
+            true => vec![Effect::CatchUp, Effect::Copy, Effect::Append],
+            false => {
+                let count = is_countable.then_some(Effect::CountMissing);
+                [Effect::LeaveBehind(shortfall), Effect::StandStill]
+                    .into_iter()
+                    .chain(count)
+                    .collect()
+            }
+        };
+        effects.push(Effect::Advance);
+        effects
+    }
+
+    fn continue_stop(&mut self, inputs: &StopInputs<T>) -> Effects<T> {
+        let task = self.state.stop_mut().map(|stop| stop.next(inputs));
+        let effect = match task.unwrap_or(Task::Wait) {
+            Task::Wait => return Vec::new(),
+            Task::GiveUp => {
+                let limit = source_liveness::RECORDS;
+                return self.stop_after_error(format!(
+                    "the source answers, but sent no record for {limit:?}"
+                ));
+            }
+            Task::StandStill => Effect::StandStill,
+            Task::AskEnds => Effect::ReadSourceEnds,
+            Task::AskUndecided(range) => Effect::ReadUndecided(range),
+            Task::LookAnew => self.renew(Effect::Restart),
+            Task::Fence => Effect::Fence,
+            Task::Report { end, fenced } => Effect::Report(Report::Stopped { end, fenced }),
+            Task::Write { end } => Effect::WriteStopped(end),
+        };
+        vec![effect, Effect::Advance]
+    }
+
+    fn stop_after_error(&mut self, reason: String) -> Effects<T> {
+        let mut effects = vec![self.renew(Effect::EndWork), Effect::CountMissing];
+        effects.extend(self.give_up(Shortfall::Other(reason)));
+        effects
+    }
+
+    fn give_up(&mut self, shortfall: Shortfall) -> Effects<T> {
+        let Some(stop) = self.state.stop_mut() else {
+            return Vec::new();
+        };
+        *stop = Stop::Drain;
+        vec![
+            Effect::LeaveBehind(shortfall),
+            Effect::StandStill,
+            Effect::Advance,
+        ]
+    }
+}
+
+fn write<T>(state: PartitionState) -> Effect<T> {
+    Effect::Write(write_state(state))
+}
+
+fn write_without_attempts<T>(state: PartitionState) -> Effect<T> {
+    Effect::Write(PartitionWrite {
+        retry_attempt: Some(0),
+        ..write_state(state)
+    })
+}
+
+#[cfg(test)]
+impl<T> Lifecycle<T> {
+    /// For tests that begin in the middle of a partition's work.
+    pub(crate) fn set_state(&mut self, state: State<T>) {
+        self.state = state;
+    }
+}

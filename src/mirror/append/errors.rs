@@ -1,0 +1,137 @@
+//! Turns the failures of an append machine into reasons with a remedy. Must not decide about a retry.
+
+use std::sync::Arc;
+
+use tokio::time::Instant;
+use tracing::warn;
+
+use crate::domain::append::AppendFailure;
+use crate::domain::partition::{Cause, Event};
+use crate::domain::types::ProducerId;
+use crate::mirror::context::Context;
+use crate::mirror::effects::Effects;
+use crate::mirror::partition::Partition;
+use crate::mirror::response::PartitionResponse;
+use crate::verify::alignment::writer_at;
+use crate::wire::error_code::ErrorCode;
+
+pub(crate) fn failed(
+    partition: &mut Partition,
+    failure: &AppendFailure,
+    cx: &Context,
+    effects: &mut Effects,
+) {
+    let ((tag, name), reason) = (partition.target(), failure.to_string());
+    let (kind, reason, cause) = match failure {
+        // Late appends can still arrive, so truemirror waits until none can.
+        _ if partition.is_fencing() => {
+            let wait = cx.parts.unfenced_wait;
+            warn!(
+                mirror = %cx.name, topic = %name.topic, partition = name.partition, fenced = false, ?wait, reason,
+                "stopping without a fence; a frozen truemirror process that wakes up could still append until it reads the state topic"
+            );
+            return partition.on(
+                Event::FenceRefused {
+                    until: Instant::now() + wait,
+                },
+                cx,
+                effects,
+            );
+        }
+        AppendFailure::ForeignWriter { expected, .. } => {
+            let (cluster, topic_id, offset) = (
+                cx.parts.destination.clone(),
+                partition.destination_topic_id(),
+                *expected,
+            );
+            return effects.send_for(tag, async move {
+                let producer_id = writer_at(&cluster, &name, topic_id, offset)
+                    .await
+                    .ok()
+                    .flatten();
+                PartitionResponse::ForeignWriter {
+                    offset,
+                    reason,
+                    producer_id,
+                }
+            });
+        }
+        AppendFailure::EpochsUsedUp(_) => {
+            return partition.on(Event::ProducerIdExhausted, cx, effects);
+        }
+        AppendFailure::Refused { offset, code } => {
+            let (code, message) = (ErrorCode(*code), partition.destination_mut().take_refusal());
+            let message = message
+                .map(|message| format!(" ({message})"))
+                .unwrap_or_default();
+            let reason = format!(
+                "the destination refuses the batch at offset {offset}: {code}{message}; {}",
+                remedy(code)
+            );
+            ("refused", reason, Cause::Passing)
+        }
+        AppendFailure::TooLarge { .. } => {
+            // The source may have a higher limit by now, which must be held too. If the queue is full, the next try repeats the request.
+            cx.parts.hold.try_send(Arc::clone(&name.topic)).ok();
+            ("refused", reason, Cause::Passing)
+        }
+        AppendFailure::Differs { reason, offset } => {
+            ("diverged", reason.clone(), Cause::of_difference(*offset))
+        }
+        AppendFailure::FillDenied { .. } => ("fill", reason, Cause::Passing),
+    };
+    partition.fail(kind, reason, cause, cx, effects);
+}
+
+/// Another program has written the record at `offset`.
+pub(crate) fn foreign_writer_read(
+    partition: &mut Partition,
+    offset: i64,
+    reason: &str,
+    producer_id: Option<ProducerId>,
+    cx: &Context,
+    effects: &mut Effects,
+) {
+    let writer = match producer_id {
+        Some(ProducerId::NONE) => {
+            "producer id -1 (a producer that is not idempotent) wrote the record there".into()
+        }
+        Some(id) => format!("producer id {id} wrote the record there"),
+        None => "truemirror could not read the producer id of the record there".to_owned(),
+    };
+    partition.fail(
+        "foreign_writer",
+        format!("{reason} ({writer})"),
+        Cause::Diverged { offset },
+        cx,
+        effects,
+    );
+}
+
+/// The remedy for operators if the destination refuses a batch with `code`.
+fn remedy(code: ErrorCode) -> &'static str {
+    match code {
+        ErrorCode::MESSAGE_TOO_LARGE | ErrorCode::RECORD_LIST_TOO_LARGE => {
+            "raise max.message.bytes of the topic on the destination"
+        }
+        ErrorCode::INVALID_RECORD => {
+            "in a compacted destination topic records need keys: set cleanup.policy=delete on the destination topic, or exclude the \
+             topic; if the destination topic is not compacted, the record is damaged at the source"
+        }
+        ErrorCode::INVALID_TIMESTAMP => {
+            "set message.timestamp.before.max.ms and message.timestamp.after.max.ms of the topic on the destination to \
+             9223372036854775807"
+        }
+        ErrorCode::TOPIC_AUTHORIZATION_FAILED => {
+            "grant WRITE on the destination topic to truemirror's principal; with mirror.read_only = \"acl\", also add the principal to \
+             super.users of all destination brokers"
+        }
+        ErrorCode::CLUSTER_AUTHORIZATION_FAILED => {
+            "grant IDEMPOTENT_WRITE on the destination cluster to truemirror's principal"
+        }
+        ErrorCode::POLICY_VIOLATION => {
+            "a policy of the destination brokers forbids the batch; ask the administrators of these brokers"
+        }
+        _ => "look at the destination broker's log",
+    }
+}

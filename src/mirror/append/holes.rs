@@ -1,0 +1,68 @@
+//! Fills offsets without records: holes with control batches, and a prefix with empty records. Must not decide which offsets are a hole:
+//! `domain::records::plan` does.
+
+use std::sync::Arc;
+
+use tokio::time::Instant;
+
+use crate::domain::partition::Cause;
+use crate::mirror::context::Context;
+use crate::mirror::effects::Effects;
+use crate::mirror::memory::Memory;
+use crate::mirror::partition::{Partition, Queued};
+use crate::wire::empties::Empties;
+
+/// Begins to fill the next hole of a partition, if this process may decide. True for the partition's first hole.
+pub(crate) fn fill(partition: &mut Partition, cx: &Context, effects: &mut Effects) -> bool {
+    // The next owner could not tell a filled gap from a hole, so the gap is recorded first. The next tick tries again.
+    let may_fill = cx.ownership.holds(partition.name()) && !partition.recorded().may_lack_gap();
+    let Some(hole) = partition.queue().next_hole().filter(|_| may_fill) else {
+        return false;
+    };
+    // On its new lane, the machine must read the leader's log again.
+    let is_first = partition.destination_mut().add_hole();
+    // No comparison would find a filler in place of a record that the source has removed.
+    let is_gap = Some(hole.first_offset) < partition.logs().source_start;
+    partition.drive(effects, |machine| {
+        machine.fill(hole.end_offset, is_first || is_gap)
+    });
+    if partition.machine().is_filling() {
+        partition.queue_mut().begin_hole(Instant::now());
+    }
+    is_first
+}
+
+/// Queues the next batches of a prefix.
+pub(super) fn queue_prefix(
+    partition: &mut Partition,
+    empties: &mut Empties,
+    memory: &mut Memory,
+    cx: &Context,
+    effects: &mut Effects,
+) {
+    let (Some(prefix), Some(broker)) =
+        (partition.state().prefix(), partition.destination().broker())
+    else {
+        return;
+    };
+    let (config, now_ms) = (partition.machine().config(), (cx.parts.wall_clock_ms)());
+    let (depth, batch_bytes, queue) = (
+        config.max_in_flight,
+        config.max_batch_bytes,
+        partition.queue_mut(),
+    );
+    while queue.len() < depth && queue.reading().offset < prefix.end_offset {
+        match empties.batch(
+            queue.reading().offset,
+            prefix.end_offset,
+            batch_bytes,
+            now_ms,
+        ) {
+            Ok(batch) => queue.push(Queued::new(batch, Arc::new(memory.hold(broker, 0)))),
+            Err(error) => {
+                let reason = format!("empty records cannot be encoded: {error}");
+                return partition.fail("prefix", reason, Cause::Permanent, cx, effects);
+            }
+        }
+    }
+}

@@ -1,0 +1,178 @@
+//! A lane: one connection to a destination broker, and the partitions that wait for it. Must not build a request.
+
+use std::collections::{BTreeSet, VecDeque};
+
+use tracing::debug;
+
+use super::back_off::LaneBackOff;
+use crate::config::Acks;
+use crate::domain::error_chain::chain;
+use crate::kafka::cluster::Lane;
+use crate::kafka::connect::ConnectError;
+use crate::kafka::connection::Connection;
+use crate::mirror::context::Context;
+use crate::mirror::effects::Effects;
+use crate::mirror::keys::{LaneKey, PartitionKey};
+use crate::mirror::partition::{Entry, Partition};
+use crate::mirror::response::{Produced, Response};
+
+/// The maximum number of Produce requests in flight on one lane. It is enough for every partition's batches in flight, and for requests of
+/// other partitions in between.
+const DEPTH: usize = 8;
+
+#[derive(Debug)]
+pub(super) struct ProduceLane {
+    key: LaneKey,
+    connection: Option<Connection>,
+    is_connecting: bool,
+    /// How many connections of the lane were lost.
+    losses: u64,
+    in_flight: usize,
+    /// The requests in flight that wait for the followers.
+    replicating: usize,
+    /// Partitions that may have something to send.
+    listed: VecDeque<PartitionKey>,
+    /// The same for partitions with a backlog. They come last, and only as fast as `back_off` allows. The oldest response of the source is
+    /// appended first, because its memory is free only after its last batch.
+    behind: BTreeSet<(u64, PartitionKey)>,
+    back_off: LaneBackOff,
+}
+
+impl ProduceLane {
+    pub(super) fn new(key: LaneKey) -> Self {
+        Self {
+            key,
+            connection: None,
+            is_connecting: false,
+            losses: 0,
+            in_flight: 0,
+            replicating: 0,
+            listed: VecDeque::new(),
+            behind: BTreeSet::new(),
+            back_off: LaneBackOff::default(),
+        }
+    }
+
+    pub(super) fn key(&self) -> LaneKey {
+        self.key
+    }
+
+    pub(super) fn in_flight(&self) -> usize {
+        self.in_flight
+    }
+
+    pub(super) fn losses(&self) -> u64 {
+        self.losses
+    }
+
+    pub(super) fn back_off(&self) -> &LaneBackOff {
+        &self.back_off
+    }
+
+    pub(super) fn back_off_mut(&mut self) -> &mut LaneBackOff {
+        &mut self.back_off
+    }
+
+    /// The partitions that have no backlog.
+    pub(super) fn listed(&self) -> &VecDeque<PartitionKey> {
+        &self.listed
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.listed.is_empty() && self.behind.is_empty()
+    }
+
+    pub(super) fn list(&mut self, partition: &Partition) {
+        let is_behind = partition.unfetched() > 0 || partition.queue().is_backlog();
+        match partition.queue().front() {
+            // Thousands of small backlogs strain a broker as a large backlog does. A failover does not back off.
+            Some(Entry::Batch(first))
+                if (is_behind || first.held.is_backlog()) && partition.is_copied() =>
+            {
+                self.behind.insert((first.held.serial(), partition.key()));
+            }
+            _ => self.listed.push_back(partition.key()),
+        }
+    }
+
+    /// Removes the partition that has the next turn.
+    pub(super) fn pop(&mut self) -> Option<PartitionKey> {
+        self.listed
+            .pop_front()
+            .or_else(|| Some(self.behind.pop_first()?.1))
+    }
+
+    /// With acks=1, the broker reads nothing more from the lane for holes while a request waits for the followers. The next batches share
+    /// one request behind it.
+    pub(super) fn has_room(&self, cx: &Context) -> bool {
+        let is_for_holes = cx.parts.config.append.acks == Acks::Leader && self.key.number > 0;
+        self.in_flight < DEPTH && !(is_for_holes && self.replicating > 0)
+    }
+
+    /// The connection, if partitions wait for it. Connects if there is none.
+    pub(super) fn connection(&mut self, cx: &Context, effects: &mut Effects) -> Option<Connection> {
+        self.notice_loss();
+        if self.is_empty() {
+            return None;
+        }
+        if self.connection.is_none() && !std::mem::replace(&mut self.is_connecting, true) {
+            let (cluster, key) = (cx.parts.destination.clone(), self.key);
+            effects.send(async move {
+                Response::Connected(
+                    key,
+                    cluster.broker(key.broker, Lane::Produce(key.number)).await,
+                )
+            });
+        }
+        self.connection.clone()
+    }
+
+    /// False if the connection has failed.
+    pub(super) fn connected(
+        &mut self,
+        connection: Result<Connection, ConnectError>,
+        cx: &Context,
+    ) -> bool {
+        self.is_connecting = false;
+        match &connection {
+            Ok(connection) => {
+                if self.losses > 0 {
+                    cx.count(&cx.parts.metrics.reconnects, "destination");
+                }
+                self.back_off.connected(connection);
+            }
+            Err(error) => {
+                debug!(mirror = %cx.name, broker = %self.key.broker, error = %chain(error), "no connection to append");
+                cx.parts.destination.request_refresh();
+            }
+        }
+        self.connection = connection.ok();
+        self.connection.is_some()
+    }
+
+    pub(super) fn sent(&mut self, acks_all: bool, backlog_bytes: usize) {
+        self.in_flight = self.in_flight.saturating_add(1);
+        self.replicating = self.replicating.saturating_add(usize::from(acks_all));
+        self.back_off.sent(backlog_bytes);
+    }
+
+    pub(super) fn ended(&mut self, produced: &Produced, cx: &Context, effects: &mut Effects) {
+        self.in_flight = self.in_flight.saturating_sub(1);
+        self.replicating = self
+            .replicating
+            .saturating_sub(usize::from(produced.acks_all));
+        self.back_off.ended(produced, cx, effects);
+        self.notice_loss();
+    }
+
+    /// After a lost connection, even an idle connection, the lane's partitions resume before they send anything again.
+    fn notice_loss(&mut self) {
+        if self
+            .connection
+            .take_if(|connection| !connection.is_usable())
+            .is_some()
+        {
+            self.losses = self.losses.saturating_add(1);
+        }
+    }
+}

@@ -1,0 +1,58 @@
+//! Follows the leaders of the destination: a partition resumes at each new leader. Must not send a request.
+
+use std::time::Duration;
+
+use tracing::debug;
+
+use crate::domain::append::{AppendMachine, Response, ResumeCause};
+use crate::mirror::context::Context;
+use crate::mirror::effects::{Effects, Timer};
+use crate::mirror::partition::{Partition, Partitions};
+
+/// After a change of leaders, the old leader's responses are awaited for this time.
+const OLD_LEADER_GRACE: Duration = Duration::from_secs(2);
+
+pub(crate) fn follow_leaders(partitions: &mut Partitions, cx: &Context, effects: &mut Effects) {
+    let leaders = cx.parts.destination.leaders();
+    for partition in partitions.iter_mut() {
+        let (known, found) = (
+            partition.destination().leader(),
+            leaders.leader(partition.name()),
+        );
+        if found.is_some() && found != known {
+            if known.is_some() && partition.machine().in_flight() > 0 {
+                effects.wake_in(
+                    OLD_LEADER_GRACE,
+                    Timer::OldLeader(partition.key(), partition.round()),
+                );
+            }
+            partition.destination_mut().follow(found);
+            partition.drive(effects, AppendMachine::leader_moved);
+        }
+    }
+}
+
+/// A deposed leader does not respond. The batches that were sent to it have an unknown outcome.
+pub(crate) fn give_up_responses(partition: &mut Partition, effects: &mut Effects) {
+    for first_offset in partition.machine().unanswered() {
+        partition.drive(effects, |machine| {
+            machine.answered(first_offset, Response::Lost)
+        });
+    }
+}
+
+/// The machine has found that the leader's log ends at `cursor`.
+pub(crate) fn resumed(partition: &mut Partition, cursor: i64, cx: &Context, effects: &mut Effects) {
+    let cause = match partition.machine().resume_cause() {
+        ResumeCause::Started => "started",
+        ResumeCause::Repeated => "repeated",
+        ResumeCause::Transient(_) => "error_code",
+        ResumeCause::Lost => "lost",
+        ResumeCause::LeaderMoved => "leader_moved",
+        ResumeCause::FillDoubt => "fill",
+    };
+    cx.count(&cx.parts.metrics.resumes, cause);
+    let name = partition.name();
+    debug!(mirror = %cx.name, topic = %name.topic, partition = name.partition, cursor, cause, "resumed");
+    partition.position(cursor, cx, effects);
+}

@@ -1,0 +1,320 @@
+//! Writes control batches, with one request for all waiting partitions of a destination broker. New batches wait for the next request. Wide
+//! holes have a connection of their own, so that a small hole never waits for them. Must not decide which batches are written.
+
+use std::collections::{BTreeMap, HashMap, VecDeque};
+use std::sync::Arc;
+use std::time::Duration;
+
+use crate::domain::append::FillResponse;
+use crate::domain::types::{ProducerEpoch, ProducerId, TopicPartition};
+use crate::kafka::cluster::{Cluster, Lane};
+use crate::mirror::context::Context;
+use crate::mirror::effects::Effects;
+use crate::mirror::keys::{MarkerLane, Tag};
+use crate::mirror::ownership::Permit;
+use crate::mirror::partition::{Partition, Partitions};
+use crate::mirror::response::Response;
+use crate::wire::api::txn_markers::{
+    WritableTxnMarker, WritableTxnMarkerTopic, WriteTxnMarkersRequest, WriteTxnMarkersResponse,
+};
+use crate::wire::error_code::ErrorCode;
+
+/// The maximum number of control batches in one request. A broker needs about 0.2 s for them. A single partition may ask for more.
+const MARKERS_PER_REQUEST: i64 = 5_000;
+
+/// More control batches than this, for one partition, go over the connection for wide holes.
+const FEW: i64 = 50;
+
+/// The control batches that one partition needs.
+#[derive(Clone, Debug)]
+struct Fillers {
+    tag: Tag,
+    permit: Permit,
+    partition: TopicPartition,
+    producer_id: ProducerId,
+    producer_epoch: ProducerEpoch,
+    /// The number of control batches.
+    count: i64,
+}
+
+#[derive(Debug, Default)]
+struct BrokerQueue {
+    waiting: VecDeque<Fillers>,
+    in_flight: bool,
+}
+
+/// The control batches that wait to be written.
+#[derive(Debug, Default)]
+pub(crate) struct Markers {
+    lanes: BTreeMap<MarkerLane, BrokerQueue>,
+}
+
+impl Markers {
+    pub(crate) fn queue(
+        &mut self,
+        partition: &mut Partition,
+        producer_epoch: ProducerEpoch,
+        count: i64,
+        cx: &Context,
+        effects: &mut Effects,
+    ) {
+        let Some(broker) = partition.destination().broker() else {
+            return partition.drive(effects, |machine| machine.filled(FillResponse::Lost));
+        };
+        let lane = MarkerLane {
+            broker,
+            is_wide: count > FEW,
+        };
+        self.lanes
+            .entry(lane)
+            .or_default()
+            .waiting
+            .push_back(Fillers {
+                tag: partition.tag(),
+                permit: partition.permit(cx),
+                partition: partition.name().clone(),
+                producer_id: partition.machine().producer_id(),
+                producer_epoch,
+                count,
+            });
+    }
+
+    /// Sends the next request of each lane that has none in flight. Control batches have no sequence, so the broker cannot refuse an
+    /// outdated batch. Therefore the batches of replaced machines are dropped, and all batches if another process may own the partitions.
+    pub(crate) fn send(
+        &mut self,
+        partitions: &mut Partitions,
+        cx: &Context,
+        effects: &mut Effects,
+    ) {
+        for (lane, queue) in self
+            .lanes
+            .iter_mut()
+            .filter(|(_, queue)| !queue.waiting.is_empty())
+        {
+            let may_decide = cx.parts.group.lease().may_decide();
+            queue
+                .waiting
+                .retain(|one| match partitions.current(one.tag) {
+                    Some(partition) if !may_decide => {
+                        partition.drive(effects, |machine| machine.filled(FillResponse::Lost));
+                        false
+                    }
+                    partition => partition.is_some(),
+                });
+            if !queue.in_flight && !queue.waiting.is_empty() {
+                queue.in_flight = true;
+                let (cluster, timeout) = cx.destination();
+                effects.send(write(cluster, *lane, next_of(&mut queue.waiting), timeout));
+            }
+        }
+    }
+
+    pub(crate) fn filled(
+        &mut self,
+        lane: MarkerLane,
+        responses: Vec<(Tag, FillResponse)>,
+        partitions: &mut Partitions,
+        effects: &mut Effects,
+    ) {
+        self.lanes.entry(lane).or_default().in_flight = false;
+        for (tag, response) in responses {
+            if let Some(partition) = partitions.current(tag) {
+                partition.drive(effects, |machine| machine.filled(response));
+            }
+        }
+    }
+}
+
+/// Removes and returns the control batches for the next request.
+fn next_of(waiting: &mut VecDeque<Fillers>) -> Vec<Fillers> {
+    let (mut sent, mut markers) = (Vec::new(), 0_i64);
+    while let Some(next) = waiting.front() {
+        markers = markers.saturating_add(next.count);
+        if !sent.is_empty() && markers > MARKERS_PER_REQUEST {
+            break;
+        }
+        sent.extend(waiting.pop_front());
+    }
+    sent
+}
+
+/// No response says how many control batches were applied.
+async fn write(
+    cluster: Cluster,
+    lane: MarkerLane,
+    sent: Vec<Fillers>,
+    timeout: Duration,
+) -> Response {
+    let purpose = if lane.is_wide {
+        Lane::ManyMarkers
+    } else {
+        Lane::Markers
+    };
+    let connection = cluster.broker(lane.broker, purpose).await;
+    let request = request(&sent);
+    let response = match connection {
+        Ok(connection) if !request.markers.is_empty() => {
+            connection.call(&request, timeout).await.ok()
+        }
+        _ => None,
+    };
+    let responses = responses(&sent, response.unwrap_or_default());
+    Response::Filled(
+        lane,
+        sent.iter().map(|one| one.tag).zip(responses).collect(),
+    )
+}
+
+/// The request leaves out fillers whose permit has ended.
+fn request(sent: &[Fillers]) -> WriteTxnMarkersRequest {
+    let permitted = sent.iter().filter(|one| one.permit.holds(&one.partition));
+    let markers = permitted.flat_map(|one| {
+        let marker = WritableTxnMarker {
+            producer_id: one.producer_id,
+            producer_epoch: one.producer_epoch,
+            transaction_result: false,
+            topics: vec![WritableTxnMarkerTopic {
+                name: Arc::clone(&one.partition.topic),
+                partition_indexes: vec![one.partition.partition],
+            }],
+            coordinator_epoch: 0,
+        };
+        std::iter::repeat_n(marker, usize::try_from(one.count).unwrap_or(0))
+    });
+    WriteTxnMarkersRequest {
+        markers: markers.collect(),
+    }
+}
+
+/// Sorts a response by the partitions that were sent. The broker gives one result for each producer id and partition, however many markers there were. For
+/// a partition that the response leaves out, the outcome is unknown.
+fn responses(sent: &[Fillers], response: WriteTxnMarkersResponse) -> Vec<FillResponse> {
+    let mut codes: HashMap<(ProducerId, Arc<str>, i32), ErrorCode> = HashMap::new();
+    for marker in response.markers {
+        for topic in marker.topics {
+            for partition in topic.partitions {
+                let place = (
+                    marker.producer_id,
+                    Arc::clone(&topic.name),
+                    partition.partition_index,
+                );
+                // An error counts more than a success for the same partition.
+                let code = codes.entry(place).or_insert(ErrorCode::NONE);
+                if code.is_none() {
+                    *code = partition.error_code;
+                }
+            }
+        }
+    }
+    let outcome = |one: &Fillers| {
+        let name = &one.partition;
+        match codes.get(&(one.producer_id, Arc::clone(&name.topic), name.partition)) {
+            None => FillResponse::Lost,
+            Some(&ErrorCode::NONE) => FillResponse::Written,
+            Some(
+                code @ (&ErrorCode::CLUSTER_AUTHORIZATION_FAILED
+                | &ErrorCode::TOPIC_AUTHORIZATION_FAILED),
+            ) => FillResponse::Denied(code.0),
+            Some(code) => FillResponse::Error(code.0),
+        }
+    };
+    sent.iter().map(outcome).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::LazyLock;
+
+    use super::*;
+    use crate::kafka::group::GroupHandle;
+    use crate::mirror::ownership::{Ownership, Permits};
+    use crate::wire::api::txn_markers::{
+        WritableTxnMarkerPartitionResult, WritableTxnMarkerResult, WritableTxnMarkerTopicResult,
+    };
+
+    fn owner_of(index: i32) -> Ownership {
+        let (membership, group) = GroupHandle::alone(Duration::from_secs(3600));
+        let name = TopicPartition::new("t", index);
+        membership.send_modify(|now| Arc::make_mut(now).mirror.extend([name]));
+        Ownership::new(group)
+    }
+
+    fn fillers(index: i32, count: i64) -> Fillers {
+        static PERMITS: LazyLock<Permits> = LazyLock::new(Permits::default);
+        Fillers {
+            permit: PERMITS.issue(&owner_of(index)),
+            tag: Tag {
+                key: 7,
+                generation: 1,
+            },
+            partition: TopicPartition::new("t", index),
+            producer_id: ProducerId(100 + i64::from(index)),
+            producer_epoch: ProducerEpoch(3),
+            count,
+        }
+    }
+
+    #[test]
+    fn waiting_fillers_share_a_request_up_to_a_limit() {
+        for (counts, requests) in [
+            (vec![], vec![]),
+            (vec![1; 200], vec![200]),
+            (vec![1, 5_000, 1, 4_999, 1], vec![1, 1, 2, 1]),
+            (vec![9_000, 1], vec![1, 1]),
+        ] {
+            let mut waiting: VecDeque<_> = (0..).zip(counts).map(|(i, n)| fillers(i, n)).collect();
+            let next = || Some(next_of(&mut waiting).len()).filter(|sent| *sent > 0);
+            assert_eq!(std::iter::from_fn(next).collect::<Vec<_>>(), requests);
+        }
+    }
+
+    #[test]
+    fn each_partition_gets_its_own_response() {
+        let sent: Vec<_> = [(0, 1), (1, 2), (2, 1), (3, 1)]
+            .map(|(index, count)| fillers(index, count))
+            .into();
+        let markers = request(&sent).markers;
+        let ids: Vec<i64> = markers.iter().map(|marker| marker.producer_id.0).collect();
+        assert_eq!(ids, [100, 101, 101, 102, 103]);
+        let result = |index: i32, error_code| WritableTxnMarkerResult {
+            producer_id: ProducerId(100 + i64::from(index)),
+            topics: vec![WritableTxnMarkerTopicResult {
+                name: "t".into(),
+                partitions: vec![WritableTxnMarkerPartitionResult {
+                    partition_index: index,
+                    error_code,
+                }],
+            }],
+        };
+        let fenced = ErrorCode::INVALID_PRODUCER_EPOCH;
+        let denied = ErrorCode::CLUSTER_AUTHORIZATION_FAILED;
+        // In any order, and an error is not hidden by a success of the same partition.
+        let response = WriteTxnMarkersResponse {
+            markers: vec![
+                result(2, denied),
+                result(1, fenced),
+                result(1, ErrorCode::NONE),
+                result(0, ErrorCode::NONE),
+            ],
+        };
+        assert_eq!(
+            responses(&sent, response),
+            [
+                FillResponse::Written,
+                FillResponse::Error(fenced.0),
+                FillResponse::Denied(denied.0),
+                FillResponse::Lost
+            ]
+        );
+    }
+
+    #[test]
+    fn a_request_has_no_fillers_whose_permit_has_ended() {
+        let outdated = Fillers {
+            permit: Permits::default().issue(&owner_of(0)),
+            ..fillers(0, 3)
+        };
+        assert_eq!(request(&[outdated, fillers(1, 2)]).markers.len(), 2);
+    }
+}

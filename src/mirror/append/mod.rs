@@ -1,0 +1,307 @@
+//! The destination side of a mirror: sends the queued batches over the lanes of their leaders, and passes the responses to the append
+//! machines. Must not fetch, nor decide where a batch belongs.
+
+mod back_off;
+mod errors;
+mod holes;
+mod join;
+mod lane;
+mod leaders;
+mod markers;
+mod produce;
+mod reads;
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use rustc_hash::FxHashMap;
+
+pub(super) use self::errors::{failed, foreign_writer_read};
+#[cfg(test)]
+pub(super) use self::holes::fill;
+use self::lane::ProduceLane;
+pub(super) use self::leaders::{follow_leaders, give_up_responses, resumed};
+pub(super) use self::markers::Markers;
+use self::produce::REQUEST_BYTES;
+pub(super) use self::reads::{Reads, log_end_read, read_producer_expiration};
+use super::context::Context;
+use super::effects::{Effects, Step};
+use super::keys::LaneKey;
+use super::memory::Memory;
+use super::partition::{Partition, Partitions};
+use super::rate_limit::RateLimit;
+use super::response::Produced;
+use crate::config::Acks;
+use crate::domain::append::{AppendMachine, Response};
+use crate::kafka::cluster::Side;
+use crate::kafka::connect::ConnectError;
+use crate::kafka::connection::Connection;
+use crate::wire::empties::Empties;
+
+#[derive(Debug)]
+pub(super) struct Appenders {
+    lanes: FxHashMap<LaneKey, ProduceLane>,
+    /// Lanes that may have a request to send.
+    due: BTreeSet<LaneKey>,
+    rate_limit: RateLimit,
+    empties: Empties,
+}
+
+impl Appenders {
+    pub(super) fn new(cx: &Context) -> Self {
+        Self {
+            lanes: FxHashMap::default(),
+            due: BTreeSet::new(),
+            rate_limit: RateLimit::new(
+                Side::Destination,
+                cx.parts.config.append.max_bytes_per_second,
+            ),
+            empties: Empties::default(),
+        }
+    }
+
+    pub(super) fn in_flight(&self) -> usize {
+        self.lanes.values().map(ProduceLane::in_flight).sum()
+    }
+
+    pub(super) fn wake(&mut self, key: LaneKey) {
+        self.due.insert(key);
+    }
+
+    pub(super) fn end_rate_limit(&mut self) {
+        self.rate_limit.timer_fired();
+        self.due.extend(self.lanes.keys());
+    }
+
+    pub(super) fn rate_limit_reason(&self) -> Option<String> {
+        self.rate_limit.reason()
+    }
+
+    /// The lanes that slow down their backlogs.
+    pub(super) fn backing_off(&self) -> BTreeSet<LaneKey> {
+        let active = self
+            .lanes
+            .iter()
+            .filter(|(_, lane)| lane.back_off().is_active());
+        active.map(|(key, _)| *key).collect()
+    }
+
+    /// Notes the lost connections of the partition's lane. Call it before the machine reads the leader's log.
+    pub(super) fn note_losses(&self, partition: &mut Partition, cx: &Context) {
+        if let Some(key) = partition.lane(cx) {
+            let losses = self.lanes.get(&key).map_or(0, ProduceLane::losses);
+            partition.destination_mut().set_lane_losses(losses);
+        }
+    }
+
+    /// Adds a partition to its lane's list of partitions that may have something to send.
+    pub(super) fn list(&mut self, partition: &mut Partition, cx: &Context) {
+        if let Some(key) = partition.lane(cx)
+            && (!partition.queue().is_empty() || partition.state().prefix().is_some())
+            && partition.machine().cursor().is_some()
+            && partition.destination_mut().list()
+        {
+            self.lanes
+                .entry(key)
+                .or_insert_with(|| ProduceLane::new(key))
+                .list(partition);
+            self.due.insert(key);
+        }
+    }
+
+    /// Sends the requests that are due.
+    pub(super) fn send(
+        &mut self,
+        partitions: &mut Partitions,
+        memory: &mut Memory,
+        cx: &Context,
+        effects: &mut Effects,
+    ) {
+        for key in std::mem::take(&mut self.due) {
+            let lane = self.lanes.get_mut(&key);
+            let Some(connection) = lane.and_then(|lane| lane.connection(cx, effects)) else {
+                continue;
+            };
+            while let Some(lane) = self.lanes.get_mut(&key)
+                && lane.has_room(cx)
+                && !self.rate_limit.must_wait(effects)
+            {
+                for key in lane.listed() {
+                    if let Some(partition) = partitions.get_mut(*key) {
+                        holes::queue_prefix(partition, &mut self.empties, memory, cx, effects);
+                    }
+                }
+                let request_bytes = self.rate_limit.request_bytes(REQUEST_BYTES);
+                let draft = produce::draft(lane, request_bytes, partitions, memory, cx, effects);
+                let bytes = draft
+                    .normal
+                    .send(lane, &connection, Acks::Leader, cx, effects)
+                    + draft
+                        .replicated
+                        .send(lane, &connection, Acks::All, cx, effects);
+                partitions.each(&draft.holes, |partition| {
+                    // The first hole moves the partition to another lane.
+                    if holes::fill(partition, cx, effects) {
+                        self.note_losses(partition, cx);
+                    }
+                });
+                if bytes == 0 {
+                    break;
+                }
+                self.rate_limit.count(bytes);
+            }
+        }
+    }
+
+    pub(super) fn produced(
+        &mut self,
+        produced: Produced,
+        partitions: &mut Partitions,
+        cx: &Context,
+        effects: &mut Effects,
+    ) {
+        let metrics = &cx.parts.metrics;
+        if let Some(lane) = self.lanes.get_mut(&produced.lane) {
+            lane.ended(&produced, cx, effects);
+        }
+        self.due.insert(produced.lane);
+        match produced.lost {
+            Some(cause) => {
+                cx.count(&metrics.append_errors, cause);
+                cx.parts.destination.request_refresh();
+            }
+            None => metrics.append_requests.inc(),
+        }
+        for (sent, outcome) in produced.outcomes {
+            let Some(partition) = partitions
+                .get_mut(sent.key)
+                .filter(|one| one.round() == sent.round)
+            else {
+                continue;
+            };
+            match outcome.response {
+                // Its batches go one by one next. The batch at fault is refused again, and counted.
+                Response::Refused(_) if sent.is_joined => {}
+                Response::Transient(_) | Response::Refused(_) => {
+                    cx.count(
+                        &metrics.append_errors,
+                        outcome.code.name().unwrap_or("unknown"),
+                    );
+                    partition.destination_mut().refused(outcome.message);
+                    cx.parts.destination.request_refresh();
+                }
+                Response::Appended { repeated: true, .. } => metrics.duplicate_answers.inc(),
+                Response::Appended { .. } | Response::Lost => {}
+            }
+            let effect = partition
+                .drive_now(|machine| machine.answered(sent.first_offset, outcome.response));
+            effects.steps(
+                sent.key,
+                [Step::Machine(effect), Step::Advance, Step::Append],
+            );
+        }
+    }
+
+    pub(super) fn connected(
+        &mut self,
+        key: LaneKey,
+        connection: Result<Connection, ConnectError>,
+        partitions: &mut Partitions,
+        cx: &Context,
+        effects: &mut Effects,
+    ) {
+        self.due.insert(key);
+        let Some(lane) = self.lanes.get_mut(&key) else {
+            return;
+        };
+        if !lane.connected(connection, cx) {
+            // The partitions of this lane look for their leader again.
+            let listed: Vec<_> = std::iter::from_fn(|| lane.pop()).collect();
+            partitions.each(&listed, |partition| {
+                if partition.destination_mut().unlist(key.broker) {
+                    partition.drive(effects, AppendMachine::leader_moved);
+                }
+            });
+        }
+    }
+
+    pub(super) fn pinged(&mut self, key: LaneKey, took: Option<Duration>) {
+        if let Some(lane) = self.lanes.get_mut(&key) {
+            lane.back_off_mut().pinged(took);
+        }
+    }
+
+    pub(super) fn other_ends_read(&mut self, key: LaneKey, sum: i64, cx: &Context) {
+        if let Some(lane) = self.lanes.get_mut(&key) {
+            lane.back_off_mut().other_ends_read(key, sum, cx);
+        }
+    }
+}
+
+#[cfg(test)]
+impl Appenders {
+    /// The partitions of a lane that have no backlog, and whether the lane is empty.
+    pub(super) fn listed(&self, key: LaneKey) -> (Vec<super::keys::PartitionKey>, bool) {
+        (
+            self.lanes[&key].listed().clone().into(),
+            self.lanes[&key].is_empty(),
+        )
+    }
+
+    pub(super) fn pretend_request(&mut self, key: LaneKey) {
+        self.lanes
+            .entry(key)
+            .or_insert_with(|| ProduceLane::new(key))
+            .sent(false, 0);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::domain::types::BrokerId;
+    use crate::mirror::Mirror;
+    use crate::mirror::tests::{Harness, response};
+
+    fn draft(harness: &mut Harness, key: LaneKey) {
+        let Mirror {
+            appenders,
+            partitions,
+            memory,
+            cx,
+            effects,
+            ..
+        } = &mut harness.mirror;
+        produce::draft(
+            appenders.lanes.get_mut(&key).unwrap(),
+            REQUEST_BYTES,
+            partitions,
+            memory,
+            cx,
+            effects,
+        );
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_partition_does_not_wait_in_the_lane_of_its_deposed_leader() {
+        let mut harness = Harness::new();
+        let key = harness.mirroring(10);
+        let batch = Empties::default().batch(10, 20, usize::MAX, 0).unwrap();
+        // The lanes of a harness never connect, so they send nothing, as to a frozen broker.
+        harness.fetched(key, response(20, 20, vec![batch]));
+        let old = harness.lane(key);
+        harness.lead(Side::Destination, 2, 2);
+        harness.mirror.follow_destination_leaders();
+        harness.mirror.work();
+        harness.end_read(key, 10);
+        harness.agree(key, 10);
+        let new = harness.lane(key);
+        assert_eq!(new.broker, BrokerId(2));
+        assert_eq!(harness.listed(key).0, [key]);
+
+        draft(&mut harness, old);
+        assert!(harness.mirror.appenders.lanes[&old].is_empty());
+        draft(&mut harness, new);
+        assert_eq!(harness.partition(key).machine().in_flight(), 1);
+    }
+}

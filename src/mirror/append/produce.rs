@@ -1,0 +1,261 @@
+//! Builds the Produce requests of a lane, sends them, and sorts their responses. Must not decide where a batch belongs: the append machine
+//! of its partition does.
+
+use std::sync::Arc;
+
+use rustc_hash::FxHashMap;
+use tokio::time::Instant;
+use tracing::debug;
+
+use super::join::join_next;
+use super::lane::ProduceLane;
+use crate::config::Acks;
+use crate::domain::append::{self, AppendMachine};
+use crate::domain::error_chain::chain;
+use crate::domain::types::TopicId;
+use crate::kafka::append::classify;
+use crate::kafka::connection::{Connection, RequestError};
+use crate::mirror::context::Context;
+use crate::mirror::effects::Effects;
+use crate::mirror::keys::{LaneKey, PartitionKey};
+use crate::mirror::memory::Memory;
+use crate::mirror::partition::{Entry, Partition, Partitions};
+use crate::mirror::response::{BatchOutcome, Produced, Response, SentBatch};
+use crate::wire::api::produce::{
+    PartitionProduceData, ProduceRequest, ProduceResponse, TopicProduceData,
+};
+use crate::wire::batch::{ProducerStamp, rewrite_header};
+use crate::wire::error_code::ErrorCode;
+use crate::wire::schema::RecordSlices;
+
+/// The maximum size of the records in one Produce request. A larger batch goes alone.
+pub(super) const REQUEST_BYTES: usize = 4 * 1024 * 1024;
+
+/// The next work of a lane.
+#[derive(Debug, Default)]
+pub(super) struct Draft {
+    /// With acks=1.
+    pub(super) normal: Request,
+    /// With acks=all.
+    pub(super) replicated: Request,
+    /// Partitions whose next entry is a hole.
+    pub(super) holes: Vec<PartitionKey>,
+}
+
+/// Takes the next batch of every listed partition that may send a batch.
+pub(super) fn draft(
+    lane: &mut ProduceLane,
+    request_bytes: usize,
+    partitions: &mut Partitions,
+    memory: &mut Memory,
+    cx: &Context,
+    effects: &mut Effects,
+) -> Draft {
+    let (broker, now_ms) = (lane.key().broker, (cx.parts.wall_clock_ms)());
+    let backlog_bytes = request_bytes.min(lane.back_off().request_bytes(cx));
+    let (mut draft, mut again) = (Draft::default(), Vec::new());
+    loop {
+        let is_backlog = lane.listed().is_empty();
+        let limit = if is_backlog {
+            backlog_bytes
+        } else {
+            request_bytes
+        };
+        let drafted = draft.normal.bytes.saturating_add(draft.replicated.bytes);
+        // The last quarter of a request is too small for a joined batch.
+        let has_room = drafted < limit - limit / 4;
+        let Some(key) = has_room.then(|| lane.pop()).flatten() else {
+            break;
+        };
+        let Some(partition) = partitions.get_mut(key) else {
+            continue;
+        };
+        if !partition.destination_mut().unlist(broker)
+            || !cx.topics.is_held(&partition.name().topic)
+            || !(partition.may_append() || partition.state().prefix().is_some())
+            || cx.is_ending
+            || partition.destination().broker() != Some(broker)
+        {
+            continue;
+        }
+        if partition.destination().lane_losses() != lane.losses() {
+            partition.drive(effects, AppendMachine::leader_moved);
+            continue;
+        }
+        if partition.queue().next_hole().is_some() && partition.machine().in_flight() == 0 {
+            draft.holes.push(key);
+        }
+        let admitted = |one: &Partition| {
+            one.queue()
+                .next_span()
+                .filter(|span| one.machine().admits(span, now_ms))
+        };
+        let Some(span) = admitted(partition) else {
+            continue;
+        };
+        let span = join_next(partition, memory, broker, limit - drafted).unwrap_or(span);
+        // The first hole waits for the high watermark in any case.
+        let replicated = cx.parts.config.append.acks == Acks::All
+            || partition.destination().has_holes() && partition.queue().hole_follows();
+        match partition.append(&span, replicated, now_ms) {
+            Ok(send) => {
+                let request = if send.acks_all {
+                    &mut draft.replicated
+                } else {
+                    &mut draft.normal
+                };
+                request.add(partition, send, is_backlog);
+                partition.queue_mut().send();
+                again.extend(admitted(partition).map(|_| key));
+            }
+            Err(effect) => effects.machine(partition.tag(), effect),
+        }
+    }
+    partitions.each(&again, |partition| {
+        partition.destination_mut().list();
+        lane.list(partition);
+    });
+    draft
+}
+
+/// A Produce request under construction. The protocol allows one batch for each partition.
+#[derive(Debug, Default)]
+pub(super) struct Request {
+    topics: FxHashMap<Arc<str>, TopicProduceData>,
+    sent: Vec<SentBatch>,
+    bytes: usize,
+    /// The part of `bytes` that belongs to partitions with a backlog.
+    backlog_bytes: usize,
+}
+
+impl Request {
+    /// Adds the first queued batch of a partition, with the header that its machine gives it. The record bytes are not copied.
+    fn add(&mut self, partition: &Partition, send: append::Send, is_backlog: bool) {
+        let Some(Entry::Batch(queued)) = partition.queue().front() else {
+            return;
+        };
+        let stamp = ProducerStamp {
+            producer_id: partition.machine().producer_id(),
+            producer_epoch: send.producer_epoch,
+            base_sequence: send.base_sequence,
+        };
+        let (name, topic_id) = (partition.name(), partition.destination_topic_id());
+        let topic = self
+            .topics
+            .entry(Arc::clone(&name.topic))
+            .or_insert_with(|| TopicProduceData {
+                name: Arc::clone(&name.topic),
+                topic_id,
+                partition_data: Vec::new(),
+            });
+        topic.partition_data.push(PartitionProduceData {
+            index: name.partition,
+            records: RecordSlices(Vec::from(rewrite_header(&queued.batch, &stamp))),
+        });
+        self.bytes = self.bytes.saturating_add(queued.span.size_bytes);
+        if is_backlog {
+            self.backlog_bytes = self.backlog_bytes.saturating_add(queued.span.size_bytes);
+        }
+        self.sent.push(SentBatch {
+            key: partition.key(),
+            round: partition.round(),
+            first_offset: queued.span.first_offset,
+            is_joined: queued.span.batches > 1,
+            partition: name.clone(),
+            topic_id,
+        });
+    }
+
+    /// Sends the request, unless it is empty. Returns the size of its records.
+    pub(super) fn send(
+        self,
+        lane: &mut ProduceLane,
+        connection: &Connection,
+        acks: Acks,
+        cx: &Context,
+        effects: &mut Effects,
+    ) -> usize {
+        let Self {
+            topics,
+            sent,
+            bytes,
+            backlog_bytes,
+        } = self;
+        if sent.is_empty() {
+            return 0;
+        }
+        let (timeout, acks_all, sent_at) =
+            (cx.parts.request_timeout, acks == Acks::All, Instant::now());
+        lane.sent(acks_all, backlog_bytes);
+        let request = ProduceRequest {
+            transactional_id: None,
+            acks: acks.number(),
+            // The broker gives up before the client does, so that its error message still arrives.
+            timeout_ms: i32::try_from(timeout.as_millis() / 4 * 3).unwrap_or(i32::MAX),
+            topic_data: topics.into_values().collect(),
+        };
+        let (pending, lane) = (connection.enqueue_produce(&request, timeout), lane.key());
+        effects.send(async move {
+            let response = pending.await;
+            let lost = response.as_ref().err().map(|error| {
+                debug!(broker = %lane.broker, error = %chain(error), "append got no response");
+                match error {
+                    RequestError::TimedOut { .. } => "timeout",
+                    _ => "connection",
+                }
+            });
+            let outcomes = outcomes(sent, response.unwrap_or_default());
+            Response::Produced(Produced {
+                lane,
+                acks_all,
+                backlog_bytes,
+                took: sent_at.elapsed(),
+                outcomes,
+                lost,
+            })
+        });
+        bytes
+    }
+}
+
+/// Sorts a response by the batches that were sent. A partition that the response leaves out has an unknown outcome.
+fn outcomes(sent: Vec<SentBatch>, response: ProduceResponse) -> Vec<(SentBatch, BatchOutcome)> {
+    let mut responses = FxHashMap::default();
+    for topic in response.responses {
+        // Up to version 12, responses have the topic's name; from 13 on, its id.
+        let id = if topic.name.is_empty() {
+            topic.topic_id
+        } else {
+            TopicId::default()
+        };
+        for partition in topic.partition_responses {
+            responses.insert((Arc::clone(&topic.name), id, partition.index), partition);
+        }
+    }
+    let nameless: Arc<str> = "".into();
+    let outcome = |one: SentBatch| {
+        let index = one.partition.partition;
+        let by_name =
+            responses.remove(&(Arc::clone(&one.partition.topic), TopicId::default(), index));
+        let outcome = match by_name
+            .or_else(|| responses.remove(&(Arc::clone(&nameless), one.topic_id, index)))
+        {
+            None => BatchOutcome {
+                response: append::Response::Lost,
+                code: ErrorCode::NONE,
+                message: None,
+            },
+            Some(found) => BatchOutcome {
+                response: classify(&found),
+                code: found.error_code,
+                message: found
+                    .record_errors
+                    .into_iter()
+                    .find_map(|error| error.batch_index_error_message)
+                    .or(found.error_message),
+            },
+        };
+        (one, outcome)
+    };
+    sent.into_iter().map(outcome).collect()
+}

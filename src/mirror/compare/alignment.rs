@@ -1,0 +1,185 @@
+//! Compares both logs before a partition appends, a few partitions at a time. Must not decide whether they agree: `verify::alignment` does.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use tokio::time::Instant;
+use tracing::debug;
+
+use crate::domain::append::{Comparison, producer_id};
+use crate::domain::partition::{Event, Incomparable};
+use crate::mirror::context::Context;
+use crate::mirror::effects::Effects;
+use crate::mirror::keys::{FetcherKey, Tag};
+use crate::mirror::partition::{Partition, Partitions};
+use crate::mirror::response::Response;
+use crate::verify::alignment::{Alignment, Question, align};
+
+/// The maximum number of comparisons at the same time for one pair of leaders. Each comparison reads up to 1 MiB from both sides. The limit
+/// is for each pair, so that a slow broker does not delay the comparisons of others.
+const AT_ONCE: usize = 4;
+
+/// The comparison with an empty copy reads no records, so more of them can share a round trip.
+const EMPTY_AT_ONCE: usize = 16;
+
+/// The reason of a partition whose topic is [outdated](crate::domain::topics::desired::TopicSet::outdated).
+const NOT_LISTED: &str = "both clusters have not listed the topic since its start";
+
+#[derive(Debug, Default)]
+pub(crate) struct Aligner {
+    pairs: BTreeMap<FetcherKey, Comparisons>,
+}
+
+/// The comparisons between one pair of leaders.
+#[derive(Debug, Default)]
+struct Comparisons {
+    /// With the end of the destination's log.
+    waiting: VecDeque<(Tag, i64)>,
+    running: usize,
+}
+
+impl Aligner {
+    /// The destination's log ends at `end`.
+    pub(crate) fn queue(
+        &mut self,
+        partition: &mut Partition,
+        end: i64,
+        cx: &Context,
+        effects: &mut Effects,
+    ) {
+        if partition.is_fencing() {
+            // All records that the destination has when the fence is written stay there.
+            partition.drive(effects, |machine| machine.compared(Comparison::Equal));
+        } else if let Some(pair) = partition.source().fetcher() {
+            self.pairs
+                .entry(pair)
+                .or_default()
+                .waiting
+                .push_back((partition.tag(), end));
+        } else {
+            cx.parts.source.request_refresh();
+            partition.drive(effects, |machine| machine.compared(Comparison::Unavailable));
+        }
+    }
+
+    pub(crate) fn send(
+        &mut self,
+        partitions: &mut Partitions,
+        cx: &Context,
+        effects: &mut Effects,
+    ) {
+        let at_once = |end| if end == 0 { EMPTY_AT_ONCE } else { AT_ONCE };
+        for (&pair, Comparisons { waiting, running }) in &mut self.pairs {
+            while let Some((tag, end)) = waiting.pop_front_if(|(_, end)| *running < at_once(*end)) {
+                let Some(partition) = partitions.current(tag) else {
+                    continue;
+                };
+                *running = running.saturating_add(1);
+                let request = request(partition, end, cx);
+                let waits = cx.topics.outdated.contains(&partition.name().topic) && !request.stops;
+                effects.send(async move {
+                    let alignment = match waits {
+                        true => Alignment::Unavailable(NOT_LISTED.to_owned()),
+                        false => Box::pin(align(request)).await,
+                    };
+                    Response::Aligned(pair, tag, alignment)
+                });
+            }
+        }
+    }
+
+    /// `partition` is missing if its machine has been replaced.
+    pub(crate) fn aligned(
+        &mut self,
+        pair: FetcherKey,
+        partition: Option<&mut Partition>,
+        alignment: Alignment,
+        cx: &Context,
+        effects: &mut Effects,
+    ) {
+        let comparisons = self.pairs.entry(pair).or_default();
+        comparisons.running = comparisons.running.saturating_sub(1);
+        if comparisons.running == 0 && comparisons.waiting.is_empty() {
+            self.pairs.remove(&pair);
+        }
+        if let Some(partition) = partition {
+            let comparison = evaluate(partition, alignment, cx, effects);
+            partition.drive(effects, |machine| machine.compared(comparison));
+        }
+    }
+}
+
+fn request(partition: &Partition, end: i64, cx: &Context) -> Question {
+    let (shared, generations) = (
+        partition.shared(cx),
+        0..=partition.recorded().value().producer_generation,
+    );
+    Question {
+        source: cx.parts.source.clone(),
+        destination: cx.parts.destination.clone(),
+        partition: partition.name().clone(),
+        source_topic_id: partition.source_topic_id(),
+        destination_topic_id: partition.destination_topic_id(),
+        ours: generations
+            .map(|generation| producer_id(&cx.name, partition.name(), generation))
+            .collect(),
+        destination_log_end_offset: end,
+        mirrored_before: !partition.recorded().is_new(),
+        shared,
+        stopped_ends: partition.stopped_ends(shared.stopped_end() == Some(end), cx),
+        stops: partition.state().stop().is_some(),
+        timeout: cx.parts.request_timeout,
+    }
+}
+
+fn evaluate(
+    partition: &mut Partition,
+    alignment: Alignment,
+    cx: &Context,
+    effects: &mut Effects,
+) -> Comparison {
+    let mut differs_since = partition
+        .state()
+        .incomparable()
+        .and_then(|known| known.differs_since);
+    let cause = match alignment {
+        Alignment::Equal(agreed) => {
+            partition.on(
+                Event::Compared {
+                    unread: agreed.unread,
+                },
+                cx,
+                effects,
+            );
+            partition.agreed(agreed, cx);
+            return Comparison::Equal;
+        }
+        Alignment::Stop(failure) => {
+            let lasted = differs_since.get_or_insert_with(Instant::now).elapsed();
+            // A difference that may pass by itself does not count yet: both logs are compared again later.
+            if !failure.may_pass(!partition.recorded().is_new(), lasted) {
+                return Comparison::Differs {
+                    reason: failure.to_string(),
+                    offset: failure.diverged_at(),
+                };
+            }
+            format!(
+                "{failure}, or the new leader at the source does not know yet that the source removed these records"
+            )
+        }
+        Alignment::Unavailable(cause) => cause,
+    };
+    let name = partition.name();
+    debug!(mirror = %cx.name, topic = %name.topic, partition = name.partition, %cause, "cannot compare yet");
+    let reason = format!("cannot compare both logs yet: {cause}");
+    partition.on(
+        Event::Incomparable(Incomparable {
+            reason,
+            differs_since,
+        }),
+        cx,
+        effects,
+    );
+    cx.parts.source.request_refresh();
+    cx.parts.destination.request_refresh();
+    Comparison::Unavailable
+}

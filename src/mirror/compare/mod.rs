@@ -1,0 +1,7 @@
+//! Compares copies with their source: before the first append, and in the background. Must not repair a difference.
+
+mod alignment;
+mod verification;
+
+pub(super) use self::alignment::Aligner;
+pub(super) use self::verification::Verifier;

@@ -1,0 +1,219 @@
+//! Compares records of mirrored partitions with the source while the mirror works. A few partitions run at a time, and the partition that
+//! has waited longest comes first. Must not repair anything: a partition with a difference becomes FAILED.
+
+use std::ops::Range;
+use std::time::Duration;
+
+use tokio::task::JoinSet;
+use tokio::time::Instant;
+use tracing::{debug, warn};
+
+use crate::domain::partition::Cause;
+use crate::domain::records::verification::Allowance;
+use crate::mirror::context::Context;
+use crate::mirror::effects::{Effects, TICK};
+use crate::mirror::keys::Tag;
+use crate::mirror::partition::{Partition, Partitions};
+use crate::mirror::response::Response;
+use crate::verify::{LogRange, Outcome, PartitionReport, Sample, VerifyOptions};
+
+/// The size that one response of a broker should have.
+const FETCH_BYTES: i32 = 256 << 10;
+
+/// If a partition cannot be read for this long, it is compared later.
+const PATIENCE: Duration = Duration::from_secs(30);
+
+#[derive(Debug, Default)]
+pub(crate) struct Verifier {
+    allowance: Allowance,
+    /// The bytes that all partitions had mirrored at the last call of `earn`.
+    mirrored_bytes: u64,
+    running: usize,
+}
+
+impl Verifier {
+    /// Allows comparisons to read a share of the bytes that partitions mirrored since the last call.
+    pub(crate) fn earn(&mut self, partitions: &Partitions, cx: &Context) {
+        let mirrored = partitions
+            .iter()
+            .map(|one| one.metrics().bytes_mirrored.get());
+        let bytes = mirrored.fold(0, u64::saturating_add);
+        // The sum falls when partitions have gone to another process.
+        let more = bytes.saturating_sub(std::mem::replace(&mut self.mirrored_bytes, bytes));
+        self.allowance.earn(more, cx.parts.verify.percent);
+    }
+
+    /// Begins comparisons that are due or affordable.
+    pub(crate) fn send(
+        &mut self,
+        partitions: &mut Partitions,
+        now: Instant,
+        cx: &Context,
+        effects: &mut Effects,
+    ) {
+        // This many comparisons at a time give every partition its turn within the interval.
+        let ticks = cx.parts.verify.interval.as_millis() / TICK.as_millis();
+        let at_once = partitions
+            .len()
+            .div_ceil(usize::try_from(ticks).unwrap_or(usize::MAX).max(1));
+        while cx.parts.verify.enabled
+            && self.running < at_once
+            && let Some((partition, offsets)) = self.next(partitions, now, cx)
+        {
+            self.running = self.running.saturating_add(1);
+            let topic_id = partition.destination_topic_id();
+            partition.samples_mut().begin(topic_id, now);
+            compare(partition, offsets, cx, effects);
+        }
+    }
+
+    fn next<'p>(
+        &self,
+        partitions: &'p mut Partitions,
+        now: Instant,
+        cx: &Context,
+    ) -> Option<(&'p mut Partition, Range<i64>)> {
+        let idle = partitions
+            .iter_mut()
+            .filter(|one| one.is_copied() && one.samples().may_begin(now));
+        let comparable = idle.filter_map(|one| one.logs().common().map(|log| (one, log)));
+        let (partition, log) = comparable.min_by_key(|(one, _)| {
+            (one.samples().differed().is_none(), one.samples().begun_at())
+        })?;
+        let samples = partition.samples();
+        let is_due = samples
+            .begun_at()
+            .is_none_or(|at| now.saturating_duration_since(at) >= cx.parts.verify.interval);
+        let next = || (is_due || self.allowance.allows_a_sample()).then(|| samples.next(&log));
+        let offsets = samples.differed().or_else(next)?;
+        Some((partition, offsets))
+    }
+
+    pub(crate) fn verified(
+        &mut self,
+        partitions: &mut Partitions,
+        tag: Tag,
+        offsets: Range<i64>,
+        report: Option<PartitionReport>,
+        cx: &Context,
+        effects: &mut Effects,
+    ) {
+        self.running = self.running.saturating_sub(1);
+        self.allowance
+            .spend(report.as_ref().map_or(0, |report| report.bytes));
+        let Some(partition) = partitions.get_mut(tag.key) else {
+            return;
+        };
+        let report = report.filter(|_| partition.tag() == tag);
+        let is_read =
+            |report: &PartitionReport| !matches!(report.outcome, Outcome::Unreadable { .. });
+        let had_differed = partition
+            .samples_mut()
+            .end(report.as_ref().is_some_and(is_read));
+        if let Some(report) = report {
+            evaluate(partition, offsets, report, had_differed, cx, effects);
+        }
+    }
+}
+
+fn compare(partition: &Partition, offsets: Range<i64>, cx: &Context, effects: &mut Effects) {
+    let sample = Sample {
+        source: cx.parts.source.clone(),
+        destination: cx.parts.destination.clone(),
+        partition: partition.name().clone(),
+        source_topic_id: partition.source_topic_id(),
+        destination_topic_id: partition.destination_topic_id(),
+        offsets: LogRange {
+            start: offsets.start,
+            end: offsets.end,
+        },
+        options: VerifyOptions {
+            fetch_bytes: FETCH_BYTES,
+            request_timeout: cx.parts.request_timeout,
+            patience: PATIENCE,
+            ..VerifyOptions::default()
+        },
+    };
+    // This runs in a task of its own, because the mirror's task must not wait while records are decompressed and compared.
+    let (mut task, tag) = (JoinSet::new(), partition.tag());
+    task.spawn(sample.compare_with_history(partition.shared(cx)));
+    effects.send(async move {
+        Response::Verified(tag, offsets, task.join_next().await.and_then(Result::ok))
+    });
+}
+
+fn evaluate(
+    partition: &mut Partition,
+    offsets: Range<i64>,
+    report: PartitionReport,
+    had_differed: bool,
+    cx: &Context,
+    effects: &mut Effects,
+) {
+    let (mirror, name) = (&*cx.name, partition.name().clone());
+    let difference = match report.outcome {
+        Outcome::Equal => {
+            let compared = report
+                .compared
+                .map_or(offsets, |found| found.start..found.end);
+            if !compared.is_empty()
+                && let Some(offset) = partition.samples_mut().found_equal(compared, report.bytes)
+            {
+                partition
+                    .metrics()
+                    .verified(offset, (cx.parts.wall_clock_ms)() / 1_000);
+            }
+            return;
+        }
+        Outcome::Uncertain { reason } | Outcome::Unreadable { reason } => {
+            return debug!(mirror, topic = %name.topic, partition = name.partition, ?offsets, reason, "records could not be compared with the source");
+        }
+        Outcome::Different(difference) => difference,
+    };
+    let offset = difference.offset.unwrap_or(offsets.start);
+    partition.samples_mut().found_different(offsets);
+    if !had_differed {
+        return warn!(
+            mirror, topic = %name.topic, partition = name.partition, offset, reason = difference.reason,
+            "the copy differs from the source in a comparison; truemirror compares these offsets again"
+        );
+    }
+    let reason = format!(
+        "the copy is not equal to the source at offset {offset}: {}; source: {}; destination: {}; to mirror the topic again, \
+         first save the records that only the destination has, then delete the destination topic and run truemirror recover",
+        difference.reason,
+        difference.source.as_deref().unwrap_or("unknown"),
+        difference.destination.as_deref().unwrap_or("unknown"),
+    );
+    partition.fail("diverged", reason, Cause::Permanent, cx, effects);
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::domain::state_topic::state::PartitionState;
+    use crate::mirror::tests::Harness;
+    use crate::verify::Difference;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_difference_outlasts_a_second_read_that_fails() {
+        let mut harness = Harness::new();
+        let key = harness.mirroring(10);
+        let different = || Outcome::Different(Difference::default());
+        let unreadable = Outcome::Unreadable {
+            reason: "no leader".to_owned(),
+        };
+        for (outcome, state) in [
+            (different(), PartitionState::Mirroring),
+            (unreadable, PartitionState::Mirroring),
+            (different(), PartitionState::Failed),
+        ] {
+            let partition = harness.partition(key);
+            let report = PartitionReport::new(partition.name(), outcome);
+            let tag = partition.tag();
+            harness.handle(Response::Verified(tag, 0..10, Some(report)));
+            assert_eq!(harness.partition(key).samples().differed(), Some(0..10));
+            assert_eq!(harness.partition(key).shown_state(), state);
+        }
+    }
+}

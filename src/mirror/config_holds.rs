@@ -1,0 +1,32 @@
+//! Requests from `sync` that it holds the configs of a topic, once for each topic. Must not change configs.
+
+use std::collections::HashSet;
+use std::sync::Arc;
+
+use super::context::Context;
+use crate::domain::topics::desired::{TopicGate, TopicSet};
+
+#[derive(Debug, Default)]
+pub(crate) struct ConfigHolds {
+    requested: HashSet<Arc<str>>,
+}
+
+impl ConfigHolds {
+    /// If the queue to `sync` is full, the next partition or the next tick repeats the request.
+    pub(crate) fn request(&mut self, topic: &Arc<str>, cx: &Context) {
+        if !self.requested.contains(topic) && cx.parts.hold.try_send(Arc::clone(topic)).is_ok() {
+            self.requested.insert(Arc::clone(topic));
+        }
+    }
+
+    pub(crate) fn forget(&mut self, topic: &str) {
+        self.requested.remove(topic);
+    }
+
+    /// Forgets the requests that `sync` has handled.
+    pub(crate) fn update(&mut self, topics: &TopicSet) {
+        let gate = |topic: &str| topics.topics.get(topic).map(|entry| &entry.gate);
+        self.requested
+            .retain(|topic| gate(topic) == Some(&TopicGate::Unheld));
+    }
+}

@@ -1,0 +1,108 @@
+//! The configuration and the connections of a mirror, and the facts that all of its parts read. Must not know the parts.
+
+use std::sync::Arc;
+use std::sync::atomic::AtomicUsize;
+use std::time::Duration;
+
+use prometheus::IntCounterVec;
+use tokio::sync::{mpsc, watch};
+use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
+
+use super::ownership::Ownership;
+use crate::config;
+use crate::coordinator::Handle;
+use crate::domain::status::MirrorStatus;
+use crate::domain::topics::desired::TopicSet;
+use crate::kafka::cluster::Cluster;
+use crate::kafka::contact::Contact;
+use crate::kafka::group::GroupHandle;
+use crate::metrics::Metrics;
+
+/// The configuration of one mirror, and its connections to other parts of the process.
+pub struct MirrorParts {
+    /// The mirror's table in the configuration.
+    pub config: config::Mirror,
+    /// The maximum size of the records that the mirror holds. It shrinks when there are more mirrors.
+    pub memory_bytes: Arc<AtomicUsize>,
+    /// How copies are compared with the source.
+    pub verify: config::Verify,
+    /// Time limit of one request to either side.
+    pub request_timeout: Duration,
+    /// The cluster that records are copied from.
+    pub source: Cluster,
+    /// The cluster that records are copied to.
+    pub destination: Cluster,
+    /// The source's health.
+    pub source_contact: Arc<Contact>,
+    /// The topics to mirror, as `sync` prepares them.
+    pub topics: watch::Receiver<Arc<TopicSet>>,
+    /// Asks `sync` to hold the configs of a topic.
+    pub hold: mpsc::Sender<Arc<str>>,
+    /// Takes the status of the partitions.
+    pub status: watch::Sender<Arc<MirrorStatus>>,
+    /// Metrics of the process.
+    pub metrics: Metrics,
+    /// The wall clock, in milliseconds since 1970.
+    pub wall_clock_ms: fn() -> i64,
+    /// The states of the partitions in the state topic.
+    pub states: Handle,
+    /// Tells which partitions this process owns.
+    pub group: GroupHandle,
+    /// How long a stop waits if the destination refuses the fence. After this time, a former owner that has missed the stop no longer
+    /// appends.
+    pub unfenced_wait: Duration,
+    /// Ends the mirror.
+    pub stop: CancellationToken,
+}
+
+impl std::fmt::Debug for MirrorParts {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("MirrorParts")
+            .field("name", &self.config.name)
+            .finish_non_exhaustive()
+    }
+}
+
+/// Parts get a shared reference, so only the mirror changes it.
+#[derive(Debug)]
+pub(crate) struct Context {
+    pub(crate) name: Arc<str>,
+    pub(crate) parts: MirrorParts,
+    pub(crate) topics: Arc<TopicSet>,
+    pub(crate) ownership: Ownership,
+    /// How long the destination remembers producers. No partition starts before it is known.
+    pub(crate) producer_expiration: Option<Duration>,
+    pub(crate) started_at: Instant,
+    /// The mirror only awaits its last responses.
+    pub(crate) is_ending: bool,
+}
+
+impl Context {
+    pub(crate) fn new(parts: MirrorParts) -> Self {
+        Self {
+            name: parts.config.name.as_str().into(),
+            topics: Arc::default(),
+            ownership: Ownership::new(parts.group.clone()),
+            producer_expiration: None,
+            started_at: Instant::now(),
+            is_ending: false,
+            parts,
+        }
+    }
+
+    /// The source and the time limit for a request.
+    pub(crate) fn source(&self) -> (Cluster, Duration) {
+        (self.parts.source.clone(), self.parts.request_timeout)
+    }
+
+    /// The destination and the time limit for a request.
+    pub(crate) fn destination(&self) -> (Cluster, Duration) {
+        (self.parts.destination.clone(), self.parts.request_timeout)
+    }
+
+    /// Raises a counter whose labels are the mirror and `label`.
+    pub(crate) fn count(&self, counter: &IntCounterVec, label: &str) {
+        counter.with_label_values(&[&*self.name, label]).inc();
+    }
+}

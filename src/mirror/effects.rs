@@ -1,0 +1,180 @@
+//! The outputs of a mirror's parts: requests, timers, and steps for other parts. Must not carry them out: `mod.rs` does.
+
+use std::cmp::Reverse;
+use std::collections::{BinaryHeap, VecDeque};
+use std::ops::Range;
+use std::time::Duration;
+
+use futures::future::BoxFuture;
+use futures::stream::FuturesUnordered;
+use futures::{FutureExt, StreamExt};
+use tokio::time::Instant;
+
+use super::keys::{FetcherKey, LaneKey, PartitionKey, Tag};
+use super::response::{PartitionResponse, Response};
+use crate::domain::append::Effect;
+use crate::kafka::cluster::Side;
+
+/// The interval of [`Timer::Tick`].
+pub(crate) const TICK: Duration = Duration::from_millis(500);
+
+/// A timer that is later than this shows that the process has stood still.
+const FROZEN: Duration = Duration::from_secs(5);
+
+/// Work on one partition that another part does.
+#[derive(Debug)]
+pub(crate) enum Step {
+    /// Take the next step towards the desired state.
+    Reconcile,
+    /// Fill a prefix or a gap if the source's log starts above the copy's end, then copy.
+    Begin,
+    Copy,
+    /// Take the next step of a stop, a pause or a hand-over.
+    Advance,
+    /// Fail if a batch cannot be copied and everything in front of it is appended.
+    FailIfBlocked,
+    Release,
+    Fetch,
+    Append,
+    /// An effect of the append machine that cannot wait for its turn.
+    Machine(Effect),
+    WriteState,
+    HoldConfigs,
+    /// `sync` does not repeat a failed hold for a topic that is being stopped.
+    AllowHoldAgain,
+    ReadWatermark,
+    Trim,
+    ReadSourceEnds,
+    ReadUndecided(Range<i64>),
+}
+
+/// The reason why the mirror's task wakes up.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Timer {
+    /// The checks for stalls, holes and watermarks.
+    Tick,
+    Report,
+    /// A wait of an append machine, with its id.
+    Waited(Tag, u64),
+    Retry(PartitionKey),
+    EndDelay(PartitionKey),
+    /// Gives up the responses of a deposed leader, for this round of the partition.
+    OldLeader(PartitionKey, u64),
+    Fetch(FetcherKey),
+    Append(LaneKey),
+    ProducerExpiration,
+    Topics,
+    ReadStates,
+    WriteState(PartitionKey),
+    Starts,
+    RestingEnds,
+    RateLimit(Side),
+}
+
+/// Parts add their effects here. The buffers are used again, so a step allocates nothing.
+#[derive(Default)]
+pub(crate) struct Effects {
+    requests: FuturesUnordered<BoxFuture<'static, Response>>,
+    timers: BinaryHeap<Reverse<(Instant, Timer)>>,
+    /// A stack. The steps from `stacked` on are new, and still in the order of their arrival.
+    steps: Vec<(PartitionKey, Step)>,
+    stacked: usize,
+    machines: VecDeque<(Tag, Effect)>,
+}
+
+impl Effects {
+    pub(crate) fn send(&mut self, request: impl Future<Output = Response> + Send + 'static) {
+        self.requests.push(request.boxed());
+    }
+
+    /// Sends a request about one partition.
+    pub(crate) fn send_for(
+        &mut self,
+        tag: Tag,
+        request: impl Future<Output = PartitionResponse> + Send + 'static,
+    ) {
+        self.send(request.map(move |response| Response::Partitions(vec![(tag, response)])));
+    }
+
+    pub(crate) fn wake_in(&mut self, pause: Duration, timer: Timer) {
+        self.wake_at(Instant::now() + pause, timer);
+    }
+
+    pub(crate) fn wake_at(&mut self, at: Instant, timer: Timer) {
+        self.timers.push(Reverse((at, timer)));
+    }
+
+    pub(crate) fn step(&mut self, key: PartitionKey, step: Step) {
+        self.steps.push((key, step));
+    }
+
+    pub(crate) fn steps(&mut self, key: PartitionKey, steps: impl IntoIterator<Item = Step>) {
+        self.steps.extend(steps.into_iter().map(|step| (key, step)));
+    }
+
+    /// Queues an effect of an append machine. All responses that have arrived are handled first.
+    pub(crate) fn machine(&mut self, tag: Tag, effect: Effect) {
+        if effect != Effect::None {
+            self.machines.push_back((tag, effect));
+        }
+    }
+
+    /// True right after the process has stood still: a timer is long overdue.
+    pub(crate) fn was_frozen(&self) -> bool {
+        self.next_timer_at().is_some_and(|at| at.elapsed() > FROZEN)
+    }
+
+    /// The steps that a step has added come before its successors, as if they were calls.
+    pub(super) fn next_step(&mut self) -> Option<(PartitionKey, Step)> {
+        self.steps.get_mut(self.stacked..)?.reverse();
+        self.stacked = self.steps.len().saturating_sub(1);
+        self.steps.pop()
+    }
+
+    pub(super) fn next_machine_effect(&mut self) -> Option<(Tag, Effect)> {
+        self.machines.pop_front()
+    }
+
+    pub(super) fn has_machine_effects(&self) -> bool {
+        !self.machines.is_empty()
+    }
+
+    /// `None` if no request is in flight.
+    pub(super) async fn next_response(&mut self) -> Option<Response> {
+        self.requests.next().await
+    }
+
+    pub(super) fn next_timer_at(&self) -> Option<Instant> {
+        self.timers.peek().map(|Reverse((at, _))| *at)
+    }
+
+    pub(super) fn next_due_timer(&mut self, now: Instant) -> Option<Timer> {
+        self.next_timer_at().filter(|at| *at <= now)?;
+        self.timers.pop().map(|Reverse((_, timer))| timer)
+    }
+
+    #[cfg(test)]
+    pub(super) fn drop_requests(&mut self) {
+        self.requests.clear();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_steps_of_a_step_come_before_its_successors() {
+        let (mut effects, mut order) = (Effects::default(), Vec::new());
+        effects.step(1, Step::Copy);
+        effects.step(4, Step::Copy);
+        while let Some((key, _)) = effects.next_step() {
+            order.push(key);
+            if key == 1 {
+                effects.step(2, Step::Copy);
+                effects.step(3, Step::Copy);
+            }
+        }
+        assert_eq!(order, [1, 2, 3, 4]);
+    }
+}

@@ -1,0 +1,186 @@
+//! Fetches partitions that are behind, in turns and on connections of their own. So the long poll of all other partitions stays small and
+//! quick. Must not choose the sizes of requests: `domain::throughput::fetch_sizes` does.
+
+use std::collections::{BTreeSet, VecDeque};
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use super::request::{Request, may_fetch};
+use crate::domain::throughput::fetch_sizes::Distance;
+use crate::kafka::cluster::Lane;
+use crate::kafka::fetcher::{FetchOutcome, Fetcher};
+use crate::mirror::context::Context;
+use crate::mirror::keys::{FetcherKey, PartitionKey};
+use crate::mirror::memory::Memory;
+use crate::mirror::partition::Partitions;
+use crate::mirror::response::Requested;
+
+/// The partitions that have their turn in a request. A broker looks at each of them, even if the response is full.
+const PARTITIONS_PER_REQUEST: usize = 32;
+
+/// A request names all waiting partitions this often, so that their lag stays current.
+const ENDS_EVERY: Duration = Duration::from_secs(1);
+
+/// The partitions of a fetcher whose records did not fit into its response.
+#[derive(Debug, Default)]
+pub(super) struct Backlog {
+    /// Each member waits, or is in a request.
+    members: BTreeSet<PartitionKey>,
+    waiting: VecDeque<PartitionKey>,
+    idle: Vec<(Lane, Fetcher)>,
+    in_flight: usize,
+    distance: Distance,
+    sent_at: Option<Instant>,
+    all_sent_at: Option<Instant>,
+}
+
+impl Backlog {
+    pub(super) fn len(&self) -> usize {
+        self.members.len()
+    }
+
+    pub(super) fn has(&self, key: PartitionKey) -> bool {
+        self.members.contains(&key)
+    }
+
+    pub(super) fn has_requests(&self) -> bool {
+        self.in_flight > 0
+    }
+
+    pub(super) fn sent_at(&self) -> Option<Instant> {
+        self.sent_at
+    }
+
+    pub(super) fn take_idle(&mut self) -> Option<(Lane, Fetcher)> {
+        self.idle.pop()
+    }
+
+    /// Takes back the connection of a request that has ended.
+    pub(super) fn release(&mut self, lane: Lane, fetcher: Fetcher) {
+        self.in_flight = self.in_flight.saturating_sub(1);
+        self.idle.push((lane, fetcher));
+    }
+
+    /// Learns the link from any request of the fetcher. A failed request has no `outcome`.
+    pub(super) fn measure(
+        &mut self,
+        outcome: Option<&FetchOutcome>,
+        round_trip: Option<Duration>,
+        took: Duration,
+    ) {
+        let Some(outcome) = outcome else {
+            self.distance = Distance::default();
+            return;
+        };
+        self.distance.measured(round_trip.unwrap_or(took).min(took));
+        let batches = outcome.partitions.iter().flat_map(|one| &one.batches);
+        if let Some(largest) = batches.map(|batch| batch.bytes.len()).max() {
+            self.distance.answered(outcome.record_bytes, largest, took);
+        }
+    }
+
+    /// Takes over the partitions for which a long poll has left records behind. The smallest backlog has the next turn.
+    pub(super) fn enter(&mut self, polled: &[Requested], partitions: &Partitions) {
+        let polled = polled.iter().filter_map(|one| partitions.get(one.key));
+        let behind =
+            polled.filter(|one| one.unfetched() > 0 && !one.queue().reading().lacks_batch());
+        let behind: BTreeSet<_> = behind.map(|one| (one.unfetched(), one.key())).collect();
+        for (_, member) in behind.into_iter().rev() {
+            if self.members.insert(member) {
+                self.waiting.push_front(member);
+            }
+        }
+    }
+
+    pub(super) fn leave(&mut self, requested: &[Requested]) {
+        for one in requested {
+            self.members.remove(&one.key);
+        }
+    }
+
+    /// The next request, if a request is due. All requests together may use `memory_bytes`.
+    pub(super) fn next_request(
+        &mut self,
+        key: FetcherKey,
+        memory_bytes: usize,
+        partitions: &Partitions,
+        memory: &Memory,
+        cx: &Context,
+    ) -> Option<Request> {
+        let (config, now) = (cx.parts.config.fetch, Instant::now());
+        let requests = self.distance.requests(self.len(), memory_bytes);
+        let turns = self
+            .len()
+            .div_ceil(requests.count)
+            .clamp(1, PARTITIONS_PER_REQUEST);
+        let (max_bytes, partition_bytes) = config.backlog_sizes(requests.bytes, turns);
+        if self.in_flight >= requests.count
+            || !memory.has_room_for_backlog(key.destination, max_bytes)
+        {
+            return None;
+        }
+        let names_all = self.len() > requests.count.saturating_mul(turns)
+            && self.all_sent_at.is_none_or(|at| at + ENDS_EVERY <= now);
+        let mut members = Vec::new();
+        for _ in 0..self.waiting.len() {
+            let member = self.waiting.pop_front()?;
+            let partition = partitions.get(member).filter(|one| {
+                one.source().fetcher() == Some(key) && one.unfetched() > 0 && may_fetch(one, cx)
+            });
+            match partition {
+                None => _ = self.members.remove(&member),
+                Some(partition) if partition.queue().bytes() > partition_bytes => {
+                    self.waiting.push_back(member)
+                }
+                Some(_) => members.push(member),
+            }
+            if members.len() >= turns && !names_all {
+                break;
+            }
+        }
+        if members.is_empty() {
+            return None;
+        }
+        if names_all {
+            self.all_sent_at = Some(now);
+        }
+        self.sent_at = Some(now);
+        self.in_flight = self.in_flight.saturating_add(1);
+        Some(Request {
+            members,
+            max_bytes,
+            partition_bytes,
+            min_bytes: 1,
+            max_wait: config.max_wait,
+        })
+    }
+
+    /// Gives the partitions of a response their next turn. Returns the partitions that go back to the long poll.
+    pub(super) fn end_turn(
+        &mut self,
+        mut requested: Vec<Requested>,
+        partitions: &Partitions,
+    ) -> Vec<Requested> {
+        let (mut crowded_out, mut is_filling) = (Vec::new(), false);
+        requested.retain(|one| {
+            let partition = partitions.get(one.key);
+            let has_advanced =
+                partition.is_some_and(|partition| partition.queue().reading().offset > one.offset);
+            // A broker fills its response in the order of the request.
+            is_filling |= has_advanced;
+            let stays = is_filling && partition.is_some_and(|partition| partition.unfetched() > 0);
+            if stays && has_advanced {
+                self.waiting.push_back(one.key);
+            } else if stays {
+                crowded_out.push(one.key);
+            }
+            !stays
+        });
+        for member in crowded_out.into_iter().rev() {
+            self.waiting.push_front(member);
+        }
+        self.leave(&requested);
+        requested
+    }
+}

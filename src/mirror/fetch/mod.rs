@@ -1,0 +1,432 @@
+//! The source side of a mirror: assigns partitions to fetchers, and sends their Fetch requests. Must not append.
+
+mod backlog;
+mod batches;
+mod records;
+mod request;
+mod transactions;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::Instant;
+use tracing::debug;
+
+use self::backlog::Backlog;
+pub(super) use self::records::{hole_read, source_log_read};
+use self::request::{Request, may_fetch};
+use super::context::Context;
+use super::effects::{Effects, Step, Timer};
+use super::keys::{FetcherKey, PartitionKey};
+use super::memory::Memory;
+use super::partition::{Partition, Partitions};
+use super::rate_limit::RateLimit;
+use super::response::{FetchEnd, Requested};
+use crate::domain::error_chain::chain;
+use crate::domain::types::{BrokerId, TopicPartition};
+use crate::kafka::cluster::{Lane, Side};
+use crate::kafka::fetcher::{FetchOutcome, Fetched, Fetcher};
+use crate::wire::error_code::ErrorCode;
+
+/// The pause of a fetcher after an early response that brought nothing.
+const EMPTY_PAUSE: Duration = Duration::from_millis(50);
+
+/// The wait of a long poll that leaves out a partition with a full queue or a backlog. The partition may return at any moment.
+const CROWDED_WAIT: Duration = Duration::from_millis(20);
+
+/// The partitions of a pair of leaders: their long poll and their backlog.
+#[derive(Debug)]
+struct FetcherState {
+    members: BTreeSet<PartitionKey>,
+    lane: Lane,
+    /// `None` while the long poll is in flight.
+    fetcher: Option<Fetcher>,
+    polled_at: Instant,
+    backlog: Backlog,
+}
+
+#[derive(Debug)]
+pub(super) struct Fetchers {
+    all: BTreeMap<FetcherKey, FetcherState>,
+    /// Fetchers that may have a request to send.
+    due: BTreeSet<FetcherKey>,
+    last_lane: u16,
+    rate_limit: RateLimit,
+}
+
+/// The response to a Fetch, before its batches are queued.
+#[derive(Debug)]
+pub(super) struct Records {
+    key: FetcherKey,
+    is_poll: bool,
+    requested: Vec<Requested>,
+    took: Duration,
+    outcome: FetchOutcome,
+}
+
+fn next_lane(last: &mut u16) -> Lane {
+    *last = last.wrapping_add(1);
+    Lane::Fetch(*last)
+}
+
+impl Fetchers {
+    pub(super) fn new(cx: &Context) -> Self {
+        Self {
+            all: BTreeMap::new(),
+            due: BTreeSet::new(),
+            last_lane: 0,
+            rate_limit: RateLimit::new(Side::Source, cx.parts.config.fetch.max_bytes_per_second),
+        }
+    }
+
+    /// Assigns every partition to the fetcher of its two leaders.
+    pub(super) fn follow_leaders(
+        &mut self,
+        partitions: &mut Partitions,
+        memory: &mut Memory,
+        cx: &Context,
+    ) {
+        let (source, destination) = (cx.parts.source.leaders(), cx.parts.destination.leaders());
+        let per_broker = cx.parts.config.fetch.fetchers_per_broker.max(1);
+        let mut members: BTreeMap<FetcherKey, BTreeSet<PartitionKey>> = BTreeMap::new();
+        let mut brokers = BTreeSet::new();
+        for partition in partitions.iter_mut() {
+            let name = partition.name();
+            let index = usize::try_from(name.partition).unwrap_or(0);
+            let destination = destination.leader(name).map(|(broker, _)| broker);
+            brokers.extend(destination);
+            let leader =
+                source
+                    .leader(name)
+                    .zip(destination)
+                    .map(|((source, epoch), destination)| {
+                        let number = u16::try_from(index % per_broker).unwrap_or(0);
+                        let isolation = transactions::isolation(partition);
+                        (
+                            FetcherKey {
+                                source,
+                                destination,
+                                number,
+                                isolation,
+                            },
+                            epoch,
+                        )
+                    });
+            let is_new = partition.source_mut().follow(leader);
+            if let Some((key, _)) = leader {
+                self.due.extend(is_new.then_some(key));
+                members.entry(key).or_default().insert(partition.key());
+            }
+        }
+        self.all.retain(|key, state| {
+            state.members.clear();
+            members.contains_key(key) || state.fetcher.is_none() || state.backlog.has_requests()
+        });
+        for (key, members) in members {
+            let state = self.all.entry(key).or_insert_with(|| FetcherState {
+                members: BTreeSet::new(),
+                lane: next_lane(&mut self.last_lane),
+                fetcher: Some(Fetcher::default()),
+                polled_at: Instant::now(),
+                backlog: Backlog::default(),
+            });
+            state.members = members;
+        }
+        memory.set_brokers(brokers);
+    }
+
+    /// Wakes the fetcher of a partition. False if the partition needs another fetcher, because its isolation level has changed.
+    pub(super) fn wake_for(&mut self, partition: &Partition) -> bool {
+        let fetcher = partition.source().fetcher();
+        let fits = fetcher.is_none_or(|key| key.isolation == transactions::isolation(partition));
+        self.due.extend(fetcher.filter(|_| fits));
+        fits
+    }
+
+    pub(super) fn wake(&mut self, key: FetcherKey) {
+        self.due.insert(key);
+    }
+
+    pub(super) fn wake_all(&mut self) {
+        self.due.extend(self.all.keys());
+    }
+
+    /// A destination broker has freed memory.
+    pub(super) fn wake_for_broker(&mut self, broker: BrokerId) {
+        self.due
+            .extend(self.all.keys().filter(|key| key.destination == broker));
+    }
+
+    pub(super) fn end_rate_limit(&mut self) {
+        self.rate_limit.timer_fired();
+        self.wake_all();
+    }
+
+    pub(super) fn rate_limit_reason(&self) -> Option<String> {
+        self.rate_limit.reason()
+    }
+
+    /// True if the source has records of the partition ready, and the partition waits for its turn.
+    pub(super) fn is_in_backlog(&self, partition: &Partition) -> bool {
+        let state = partition
+            .source()
+            .fetcher()
+            .and_then(|key| self.all.get(&key));
+        state.is_some_and(|state| state.backlog.has(partition.key()))
+    }
+
+    /// Sends the requests that are due.
+    pub(super) fn send(
+        &mut self,
+        partitions: &Partitions,
+        memory: &mut Memory,
+        cx: &Context,
+        effects: &mut Effects,
+    ) {
+        if cx.is_ending || self.due.is_empty() || self.rate_limit.must_wait(effects) {
+            return;
+        }
+        self.send_backlogs(partitions, memory, cx, effects);
+        // If memory is short, the fetcher that has waited longest gets it.
+        let due = std::mem::take(&mut self.due).into_iter();
+        let turns = due.filter_map(|key| Some((self.all.get(&key)?.polled_at, key)));
+        for (_, key) in turns.collect::<BTreeSet<_>>() {
+            if let Some((request, connection)) = self.next_poll(key, partitions, memory, cx) {
+                request.send(key, connection, partitions, memory, cx, effects);
+            }
+        }
+    }
+
+    /// Sends as many requests as the memory allows. Source brokers take turns.
+    fn send_backlogs(
+        &mut self,
+        partitions: &Partitions,
+        memory: &mut Memory,
+        cx: &Context,
+        effects: &mut Effects,
+    ) {
+        let behind = self.all.iter().filter(|(_, state)| state.backlog.len() > 0);
+        let turns: BTreeSet<_> = behind
+            .map(|(key, state)| (state.backlog.sent_at(), *key))
+            .collect();
+        for (_, key) in &turns {
+            let rivals = turns
+                .iter()
+                .filter(|(_, one)| one.destination == key.destination);
+            let bytes =
+                self.rate_limit.request_bytes(memory.backlog_bytes()) / rivals.count().max(1);
+            let Some(FetcherState { backlog, .. }) = self.all.get_mut(key) else {
+                continue;
+            };
+            let members = backlog.len();
+            while let Some(request) = backlog.next_request(*key, bytes, partitions, memory, cx) {
+                let new = || (next_lane(&mut self.last_lane), Fetcher::without_session());
+                let connection = backlog.take_idle().unwrap_or_else(new);
+                request.send(*key, connection, partitions, memory, cx, effects);
+            }
+            // Partitions that have left the backlog return to the long poll.
+            self.due.extend((backlog.len() < members).then_some(*key));
+        }
+    }
+
+    /// The long poll for the partitions that keep up.
+    fn next_poll(
+        &mut self,
+        key: FetcherKey,
+        partitions: &Partitions,
+        memory: &Memory,
+        cx: &Context,
+    ) -> Option<(Request, (Lane, Fetcher))> {
+        let config = cx.parts.config.fetch;
+        let rivals = self
+            .all
+            .keys()
+            .filter(|one| one.destination == key.destination);
+        let bytes = memory.poll_bytes() / rivals.count().max(1);
+        let (max_bytes, partition_bytes) = config.sizes(self.rate_limit.request_bytes(bytes));
+        // Without room, the next acknowledgement of the destination broker wakes the fetcher, or the next tick.
+        let has_room = memory.has_room_for_poll(key.destination, max_bytes);
+        let state = self
+            .all
+            .get_mut(&key)
+            .filter(|state| has_room && state.fetcher.is_some())?;
+        let mut request = Request {
+            members: Vec::new(),
+            max_bytes,
+            partition_bytes,
+            min_bytes: config.min_bytes,
+            max_wait: config.max_wait,
+        };
+        let members = state.members.iter().filter_map(|key| partitions.get(*key));
+        for partition in members.filter(|one| may_fetch(one, cx)) {
+            if partition.queue().bytes() >= partition_bytes || state.backlog.has(partition.key()) {
+                request.max_wait = request.max_wait.min(CROWDED_WAIT);
+            } else {
+                request.members.push(partition.key());
+            }
+        }
+        let fetcher = state.fetcher.take_if(|_| !request.members.is_empty())?;
+        state.polled_at = Instant::now();
+        Some((request, (state.lane, fetcher)))
+    }
+
+    /// Takes back the connection of a request. Returns the response for [`Self::queue`], if there is a response.
+    pub(super) fn ended(
+        &mut self,
+        end: FetchEnd,
+        partitions: &mut Partitions,
+        cx: &Context,
+        effects: &mut Effects,
+    ) -> Option<Records> {
+        let FetchEnd {
+            key,
+            lane,
+            mut fetcher,
+            requested,
+            took,
+            outcome,
+        } = end;
+        let (metrics, throttled) = (&cx.parts.metrics, fetcher.take_throttled());
+        if !throttled.is_zero() {
+            let seconds = metrics
+                .throttle_seconds
+                .with_label_values(&[&*cx.name, "source"]);
+            seconds.inc_by(throttled.as_secs_f64());
+        }
+        let state = self.all.get_mut(&key)?;
+        state
+            .backlog
+            .measure(outcome.as_ref().ok(), fetcher.round_trip(), took);
+        let is_poll = lane == state.lane;
+        match is_poll {
+            true => state.fetcher = Some(fetcher),
+            false => state.backlog.release(lane, fetcher),
+        }
+        match outcome {
+            Ok(outcome) => {
+                metrics.fetch_requests.with_label_values(&[&*cx.name]).inc();
+                self.rate_limit.count(outcome.record_bytes);
+                note_contact(&outcome, &requested, partitions, cx, effects);
+                Some(Records {
+                    key,
+                    is_poll,
+                    requested,
+                    took,
+                    outcome,
+                })
+            }
+            Err(error) => {
+                cx.count(&metrics.fetch_errors, error.label());
+                debug!(mirror = %cx.name, broker = %key.source, error = %chain(&error), "fetch failed");
+                cx.parts.source.request_refresh();
+                effects.wake_in(request::RETRY_PAUSE, Timer::Fetch(key));
+                if !is_poll {
+                    state.backlog.leave(&requested);
+                }
+                None
+            }
+        }
+    }
+
+    /// Queues the batches of a response, and decides which partitions are a backlog.
+    pub(super) fn queue(
+        &mut self,
+        records: Records,
+        partitions: &mut Partitions,
+        memory: &mut Memory,
+        cx: &Context,
+        effects: &mut Effects,
+    ) {
+        let Records {
+            key,
+            is_poll,
+            requested,
+            took,
+            outcome,
+        } = records;
+        let Some(FetcherState { backlog, .. }) = self.all.get_mut(&key) else {
+            return;
+        };
+        let held = Arc::new(
+            memory
+                .hold(key.destination, outcome.record_bytes)
+                .for_backlog(!is_poll),
+        );
+        let mut by_key = requested.clone();
+        by_key.sort_unstable_by_key(|one| one.key);
+        let mut has_advanced = false;
+        for fetched in outcome.partitions {
+            if let Some(member) = partitions.key_of(&fetched.partition)
+                && let Ok(index) = by_key.binary_search_by_key(&member, |one| one.key)
+                && let Some((requested, partition)) =
+                    by_key.get(index).zip(partitions.get_mut(member))
+            {
+                let from = (requested.offset, key.isolation);
+                has_advanced |= records::take(partition, from, fetched, &held, memory, cx, effects);
+            }
+        }
+        let polled = match is_poll {
+            true => requested,
+            false => backlog.end_turn(requested, partitions),
+        };
+        for one in &polled {
+            if let Some(partition) = partitions.get_mut(one.key) {
+                records::check_progress(partition, one.offset, cx, effects);
+            }
+        }
+        if is_poll && outcome.record_bytes > 0 {
+            backlog.enter(&polled, partitions);
+        }
+        if has_advanced || took >= CROWDED_WAIT.min(cx.parts.config.fetch.max_wait) / 2 {
+            self.due.insert(key);
+        } else {
+            effects.wake_in(EMPTY_PAUSE, Timer::Fetch(key));
+        }
+    }
+}
+
+/// Notes for which partitions the source has responded. The response of a fetch session leaves out partitions with nothing new.
+fn note_contact(
+    outcome: &FetchOutcome,
+    requested: &[Requested],
+    partitions: &mut Partitions,
+    cx: &Context,
+    effects: &mut Effects,
+) {
+    let names = |is_meant: fn(&Fetched) -> bool| -> BTreeSet<&TopicPartition> {
+        let meant = outcome.partitions.iter().filter(|one| is_meant(one));
+        meant.map(|one| &one.partition).collect()
+    };
+    // A broker that refuses all partitions may belong to another cluster. Such a response does not show that the source is reachable.
+    // OFFSET_OUT_OF_RANGE does: only the leader of the partition knows its offsets.
+    let unknown =
+        names(|one| ![ErrorCode::NONE, ErrorCode::OFFSET_OUT_OF_RANGE].contains(&one.error_code));
+    if unknown.len() < requested.len() {
+        cx.parts.source_contact.answered();
+    }
+    let (refused, diverged) = (
+        names(|one| !one.error_code.is_none()),
+        names(|one| one.diverging.is_some()),
+    );
+    let now = Instant::now();
+    for one in requested {
+        if let Some(partition) = partitions.get_mut(one.key)
+            && !refused.contains(partition.name())
+        {
+            partition.source_mut().responded(now);
+            // The request had the epoch of our last record. A leader without this record would have responded that the logs diverge.
+            if !diverged.contains(partition.name()) && partition.source_mut().confirm(one.epoch) {
+                effects.step(one.key, Step::Append);
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+impl Fetchers {
+    /// The lane of a long poll, and whether the poll is in flight.
+    pub(super) fn poll(&self, key: FetcherKey) -> (Lane, bool) {
+        (self.all[&key].lane, self.all[&key].fetcher.is_none())
+    }
+}

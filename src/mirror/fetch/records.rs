@@ -1,0 +1,261 @@
+//! Handles the response to a Fetch for one partition: records, errors, a replaced log, or nothing. Must not send a Fetch.
+
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tracing::debug;
+
+use super::request::delay;
+use super::{batches, transactions};
+use crate::domain::append::AppendMachine;
+use crate::domain::partition::{Cause, Event, SourceEnds};
+use crate::domain::types::LeaderEpoch;
+use crate::kafka::cluster::Lane;
+use crate::kafka::fetcher::Fetched;
+use crate::kafka::reader::{ReadOptions, VisibleReader};
+use crate::mirror::context::Context;
+use crate::mirror::effects::{Effects, Step};
+use crate::mirror::keys::Isolation;
+use crate::mirror::memory::{Held, Memory};
+use crate::mirror::offsets::{READ_TIMEOUT, read_log};
+use crate::mirror::partition::Partition;
+use crate::mirror::response::PartitionResponse;
+use crate::wire::error_code::ErrorCode;
+
+/// Takes the response to a fetch from `offset` on. True if the partition advanced.
+pub(super) fn take(
+    partition: &mut Partition,
+    (offset, isolation): (i64, Isolation),
+    mut fetched: Fetched,
+    held: &Arc<Held>,
+    memory: &mut Memory,
+    cx: &Context,
+    effects: &mut Effects,
+) -> bool {
+    let is_beyond = |end| match fetched.error_code {
+        ErrorCode::NONE => fetched.high_watermark > end || fetched.diverging.is_some(),
+        code => code == ErrorCode::OFFSET_OUT_OF_RANGE,
+    };
+    if partition.source_ends_at().is_some_and(is_beyond) {
+        partition.on(Event::SourceContinued, cx, effects);
+        return false;
+    }
+    if !fetched.error_code.is_none() {
+        refused(partition, offset, fetched.error_code, cx, effects);
+        return false;
+    }
+    let ends = SourceEnds {
+        last_stable_offset: fetched.last_stable_offset,
+        high_watermark: fetched.high_watermark,
+    };
+    partition.logs_mut().fetched(fetched.log_start_offset, ends);
+    if !reads_at(partition, offset) || transactions::isolation(partition) != isolation {
+        return false;
+    }
+    if let Some((epoch, end)) = fetched.diverging {
+        diverged(partition, epoch, end, cx, effects);
+        return false;
+    }
+    let hole = transactions::limit_to_undecided(partition, &mut fetched);
+    // The first batch after a restart tells how far the partition was behind.
+    if let Some(first) = fetched.batches.first()
+        && partition.queue_mut().take_continues_copy()
+    {
+        let lag_ms = (cx.parts.wall_clock_ms)().saturating_sub(first.header.max_timestamp);
+        let lag = Duration::from_millis(u64::try_from(lag_ms).unwrap_or(0));
+        partition.check_missed_deletions(lag, cx, effects);
+    }
+    if let Err(reason) = batches::queue(
+        partition,
+        fetched.batches,
+        fetched.aborted,
+        held,
+        memory,
+        cx,
+    ) {
+        partition
+            .queue_mut()
+            .reading_mut()
+            .block("unfaithful", reason);
+    } else if let Some(error) = fetched.fault {
+        batches::damaged(partition, &error, cx, effects);
+    } else if let Some((end, epoch)) = hole {
+        partition.push_hole(end, epoch);
+    }
+    partition.fail_if_blocked(cx, effects);
+    effects.step(partition.key(), Step::Append);
+    partition.queue().reading().offset > offset
+}
+
+/// False if the partition was rewound or blocked since a request for `offset`, or if its machine reads the destination's log again.
+fn reads_at(partition: &Partition, offset: i64) -> bool {
+    let reading = partition.queue().reading();
+    partition.machine().is_positioned() && reading.offset == offset && reading.blocked().is_none()
+}
+
+fn refused(
+    partition: &mut Partition,
+    offset: i64,
+    code: ErrorCode,
+    cx: &Context,
+    effects: &mut Effects,
+) {
+    cx.count(
+        &cx.parts.metrics.fetch_errors,
+        code.name().unwrap_or("unknown"),
+    );
+    let (tag, name) = partition.target();
+    debug!(mirror = %cx.name, topic = %name.topic, partition = name.partition, offset, %code, "source refuses a fetch");
+    match (code, partition.source().broker()) {
+        (ErrorCode::OFFSET_OUT_OF_RANGE, None) => {}
+        (ErrorCode::OFFSET_OUT_OF_RANGE, Some(broker)) => {
+            delay(partition, effects);
+            let (cluster, timeout) = cx.source();
+            effects.send_for(tag, async move {
+                let log = read_log(&cluster, broker, name, timeout).await;
+                PartitionResponse::SourceLog { offset, log }
+            });
+        }
+        (ErrorCode::TOPIC_AUTHORIZATION_FAILED, _) => {
+            let reason = format!(
+                "the source refuses Fetch with {code}; grant READ on the source topic to truemirror's principal"
+            );
+            partition.fail("refused", reason, Cause::Passing, cx, effects);
+        }
+        _ => {
+            cx.parts.source.request_refresh();
+            delay(partition, effects);
+        }
+    }
+}
+
+/// The source's log of `epoch` ends at `end`.
+fn diverged(
+    partition: &mut Partition,
+    epoch: LeaderEpoch,
+    end: i64,
+    cx: &Context,
+    effects: &mut Effects,
+) {
+    let offset = partition.queue().reading().offset;
+    if fetch_queue_again(partition, effects) {
+        return;
+    }
+    if end >= offset {
+        // The leader has the records but does not know the epoch, so both logs are compared by their records.
+        partition.queue_mut().reading_mut().epoch_is_unknown();
+        return partition.drive(effects, AppendMachine::leader_moved);
+    }
+    let reason = format!(
+        "the source's log was replaced from offset {end} on: epoch {epoch} ends there at the source, but truemirror copied records up to \
+         offset {} of epoch {}",
+        offset.saturating_sub(1),
+        partition.queue().reading().epoch
+    );
+    partition.fail(
+        "diverged",
+        reason,
+        Cause::Diverged { offset: end },
+        cx,
+        effects,
+    );
+}
+
+/// Takes the start and the end of the source's log, after the source refused `offset` as out of range.
+pub(crate) fn source_log_read(
+    partition: &mut Partition,
+    offset: i64,
+    log: Option<Range<i64>>,
+    cx: &Context,
+    effects: &mut Effects,
+) {
+    // The ends say nothing about a later offset, nor about a copy that another owner has continued. The next fetch tries again.
+    let is_current = partition.machine().is_positioned()
+        && partition.queue().reading().offset == offset
+        && cx.ownership.holds(partition.name());
+    let Some(Range { start, end }) = log.filter(|_| is_current) else {
+        return;
+    };
+    partition.logs_mut().source_start = Some(start);
+    if start > offset {
+        partition.bridge_gap(start, cx, effects);
+    } else if end < offset && !fetch_queue_again(partition, effects) {
+        let reason = format!(
+            "the source's log ends at offset {end}, but truemirror copied records up to offset {}: the log was replaced or lost its tail",
+            offset.saturating_sub(1)
+        );
+        partition.fail(
+            "diverged",
+            reason,
+            Cause::Diverged { offset: end },
+            cx,
+            effects,
+        );
+    }
+}
+
+/// Drops the queue, because the source's log was replaced after the fetch. True if the queue had batches: then the next fetch shows
+/// whether the source still has the copied records.
+fn fetch_queue_again(partition: &mut Partition, effects: &mut Effects) -> bool {
+    let fetched_up_to = partition.queue().reading().offset;
+    partition.drop_queue();
+    let was_ahead = partition.queue().reading().offset < fetched_up_to;
+    effects.steps(partition.key(), was_ahead.then_some(Step::Fetch));
+    was_ahead
+}
+
+/// The source has responded to a fetch from `offset` on. A response without a batch proves nothing: a broker whose tiered storage is late
+/// gives such a response, and a filler in place of a record could not be taken back. So the fetch is repeated until a batch comes, or the
+/// log start rises.
+pub(super) fn check_progress(
+    partition: &mut Partition,
+    offset: i64,
+    cx: &Context,
+    effects: &mut Effects,
+) {
+    let Some(ends) = partition.logs().source_ends else {
+        return;
+    };
+    let undecided_end = partition.undecided().map(|undecided| undecided.end_offset);
+    let readable = undecided_end.unwrap_or(ends.last_stable_offset);
+    let is_owed = readable > offset
+        && !partition.source().is_delayed()
+        && partition.machine().is_positioned();
+    let reading = partition.queue_mut().reading_mut();
+    if !is_owed || reading.offset != offset {
+        return reading.may_be_silent();
+    }
+    // A fetch of decided records leaves out open transactions, but the batch that proves the hole may belong to such a transaction.
+    if reading.is_silent(ends.high_watermark > readable && undecided_end.is_none()) {
+        let options = ReadOptions {
+            patience: READ_TIMEOUT,
+            ..ReadOptions::new(Lane::Compare, true)
+        };
+        let ((tag, name), topic_id) = (partition.target(), partition.source_topic_id());
+        let mut reader = VisibleReader::new(
+            cx.parts.source.clone(),
+            name,
+            topic_id,
+            offset..readable,
+            options,
+        );
+        effects.send_for(tag, async move {
+            let end = match reader.next().await {
+                Ok(Some(batch)) => batch.base_offset.clamp(offset, readable),
+                Ok(None) => readable,
+                Err(_) => offset,
+            };
+            PartitionResponse::Hole(offset..end)
+        });
+    }
+}
+
+/// Queues a hole, because the source has no batch at these offsets.
+pub(crate) fn hole_read(partition: &mut Partition, hole: Range<i64>, effects: &mut Effects) {
+    partition.queue_mut().reading_mut().end_probe();
+    if reads_at(partition, hole.start) {
+        partition.push_hole(hole.end, partition.source().epoch());
+    }
+    effects.steps(partition.key(), [Step::Fetch, Step::Append]);
+}

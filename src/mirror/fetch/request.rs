@@ -1,0 +1,131 @@
+//! Builds and sends one Fetch request. Must not choose its partitions or its size.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use crate::domain::failover::source_liveness;
+use crate::kafka::cluster::{Cluster, Lane, Topics};
+use crate::kafka::contact::Contact;
+use crate::kafka::fetch_session::{FetchLimits, Wanted};
+use crate::kafka::fetcher::{FetchError, Fetcher};
+use crate::mirror::context::Context;
+use crate::mirror::effects::{Effects, Timer};
+use crate::mirror::keys::{FetcherKey, Isolation, PartitionKey};
+use crate::mirror::memory::Memory;
+use crate::mirror::partition::{Partition, Partitions};
+use crate::mirror::response::{FetchEnd, Requested, Response};
+
+/// The pause after a fetch that the source's leader could not serve.
+pub(super) const RETRY_PAUSE: Duration = Duration::from_millis(200);
+
+/// The partitions and limits of a Fetch.
+#[derive(Debug)]
+pub(super) struct Request {
+    pub(super) members: Vec<PartitionKey>,
+    pub(super) max_bytes: usize,
+    pub(super) partition_bytes: usize,
+    pub(super) min_bytes: i32,
+    pub(super) max_wait: Duration,
+}
+
+pub(super) fn may_fetch(partition: &Partition, cx: &Context) -> bool {
+    let (queue, source) = (partition.queue(), partition.source());
+    partition.machine().is_positioned()
+        && partition.state().copies()
+        && !source.is_delayed()
+        && queue.reading().blocked().is_none()
+        && partition.undecided().is_none_or(|undecided| queue.reading().offset < undecided.end_offset)
+        // Only the response to a fetch ends the wait for a new leader of the source.
+        && (!queue.was_dropped() || source.unconfirmed_since().is_some())
+        && cx.topics.is_held(&partition.name().topic)
+}
+
+/// Leaves a partition out of the fetches for a moment.
+pub(super) fn delay(partition: &mut Partition, effects: &mut Effects) {
+    partition.source_mut().set_delayed(true);
+    effects.wake_in(RETRY_PAUSE, Timer::EndDelay(partition.key()));
+}
+
+impl Request {
+    /// Holds the memory for the response.
+    pub(super) fn send(
+        self,
+        key: FetcherKey,
+        (lane, fetcher): (Lane, Fetcher),
+        partitions: &Partitions,
+        memory: &mut Memory,
+        cx: &Context,
+        effects: &mut Effects,
+    ) {
+        let number = |bytes| i32::try_from(bytes).unwrap_or(i32::MAX);
+        let describe = |partition: &Partition| {
+            let (reading, epoch) = (partition.queue().reading(), partition.source().epoch());
+            let wanted = Wanted {
+                partition: partition.name().clone(),
+                topic_id: partition.source_topic_id(),
+                fetch_offset: partition.source_ends_at().unwrap_or(reading.offset),
+                current_leader_epoch: epoch,
+                last_fetched_epoch: reading.epoch,
+                partition_max_bytes: number(self.partition_bytes),
+            };
+            (
+                Requested {
+                    key: partition.key(),
+                    offset: reading.offset,
+                    epoch,
+                },
+                wanted,
+            )
+        };
+        let (requested, wanted) = partitions.among(&self.members).map(describe).unzip();
+        let limits = FetchLimits {
+            max_wait_ms: i32::try_from(self.max_wait.as_millis()).unwrap_or(i32::MAX),
+            min_bytes: self.min_bytes.min(number(self.max_bytes)),
+            max_bytes: number(self.max_bytes),
+            read_committed: key.isolation == Isolation::ReadCommitted,
+        };
+        let reserved = memory.hold(key.destination, self.max_bytes);
+        let (cluster, timeout) = cx.source();
+        let timeout = timeout.saturating_add(self.max_wait);
+        let contact = Arc::clone(&cx.parts.source_contact);
+        let patience = cx
+            .parts
+            .config
+            .fetch
+            .max_wait
+            .saturating_add(source_liveness::REFUSED);
+        effects.send(async move {
+            let sent_at = Instant::now();
+            let (fetcher, outcome) = fetcher
+                .fetch(cluster.clone(), key.source, lane, wanted, limits, timeout)
+                .await;
+            drop(reserved);
+            if matches!(outcome, Err(FetchError::Connect { .. })) {
+                check_reachable(&cluster, &contact, patience).await;
+            }
+            let took = sent_at.elapsed();
+            Response::Fetched(Box::new(FetchEnd {
+                key,
+                lane,
+                fetcher,
+                requested,
+                took,
+                outcome,
+            }))
+        });
+    }
+}
+
+/// Tries all brokers of a cluster that has been silent for longer than `patience`. Operators and a stop then know of a dead source before
+/// the next listing of its topics.
+async fn check_reachable(cluster: &Cluster, contact: &Contact, patience: Duration) {
+    let seen = contact.view();
+    if seen.reachable && seen.since_last_answer > Some(patience) {
+        match cluster.refresh(Topics::Named(Vec::new())).await {
+            Ok(_) => contact.answered(),
+            Err(error) => contact.failed(&error),
+        }
+    }
+}

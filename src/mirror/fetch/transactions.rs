@@ -1,0 +1,72 @@
+//! Holds back the open transactions of the source, and marks its aborted transactions. Must not queue batches.
+//!
+//! A fetch is read_committed, so the source sends nothing from its last stable offset on. Only a stop reads further.
+
+use crate::domain::error_chain::chain;
+use crate::domain::records::aborted::Aborted;
+use crate::domain::types::{BatchHeader, LeaderEpoch, ProducerId};
+use crate::kafka::fetcher::Fetched;
+use crate::mirror::keys::Isolation;
+use crate::mirror::partition::Partition;
+use crate::wire::batch::RawBatch;
+use crate::wire::records::is_abort_marker;
+
+/// The size limit of a control batch that is read: it holds one small record.
+const MARKER_BYTES: usize = 64 * 1024;
+
+pub(super) fn isolation(partition: &Partition) -> Isolation {
+    match partition.undecided() {
+        None => Isolation::ReadCommitted,
+        Some(_) => Isolation::ReadUncommitted,
+    }
+}
+
+/// During a stop: takes open transactions as aborted, and drops the batches behind the undecided offsets, whose transactions were not
+/// read. A dropped batch proves that no record is missing in front of it; then this returns the end of these offsets and its epoch.
+pub(super) fn limit_to_undecided(
+    partition: &Partition,
+    fetched: &mut Fetched,
+) -> Option<(i64, LeaderEpoch)> {
+    let undecided = partition.undecided()?;
+    fetched.aborted = undecided.aborted_from(partition.queue().reading().offset);
+    let is_wanted = |batch: &RawBatch| batch.header.base_offset < undecided.end_offset;
+    let later = fetched.batches.iter().find(|batch| !is_wanted(batch));
+    let proof = later.map(|batch| (undecided.end_offset, batch.header.partition_leader_epoch));
+    fetched.batches.retain(is_wanted);
+    proof
+}
+
+/// The transactions of a response that are not copied, and for each batch whether it aborts a transaction.
+///
+/// An interrupted stop may have left out the first records of a transaction. Its end counts as an abort, even if the source has committed
+/// it since.
+pub(super) fn aborted(
+    partition: &mut Partition,
+    batches: &[RawBatch],
+    mut aborted: Vec<(ProducerId, i64)>,
+) -> Result<(Aborted, Vec<bool>), String> {
+    // Batches are read only if the source reports aborted transactions.
+    let markers = batches.iter().map(|batch| match aborted.is_empty() {
+        true => Ok(false),
+        false => is_abort_marker(batch, MARKER_BYTES),
+    });
+    let markers: Result<Vec<_>, _> = markers.collect();
+    let mut markers =
+        markers.map_err(|error| format!("{}; is the source log damaged?", chain(&error)))?;
+    let offset = partition.queue().reading().offset;
+    let left_out = partition.queue_mut().left_out_mut().iter_mut();
+    for one in left_out.filter(|one| one.end_offset.is_none_or(|end| end > offset)) {
+        aborted.push((one.producer_id, one.first_offset));
+        let end = batches.iter().zip(&mut markers).find(|(batch, _)| {
+            let header = &batch.header;
+            header.has(BatchHeader::CONTROL)
+                && header.producer_id == one.producer_id
+                && header.end_offset() > offset
+        });
+        if let Some((batch, marker)) = end {
+            one.end_offset = Some(batch.header.end_offset());
+            *marker = true;
+        }
+    }
+    Ok((Aborted::new(aborted), markers))
+}

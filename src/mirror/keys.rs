@@ -1,0 +1,48 @@
+//! The keys of partitions, fetchers and lanes. Must not know their state.
+
+use crate::domain::types::BrokerId;
+
+/// The key of a partition in the mirror's table. A key is never used again.
+pub(crate) type PartitionKey = u64;
+
+/// Goes with a request about a partition. The response is dropped if the partition has another append machine by then.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Tag {
+    pub(crate) key: PartitionKey,
+    /// Rises with each new machine.
+    pub(crate) generation: u64,
+}
+
+/// The key of a fetcher. A fetcher serves one destination broker, so that the frames that it holds are charged to this broker alone.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct FetcherKey {
+    /// The source broker that leads the partitions.
+    pub(crate) source: BrokerId,
+    /// The destination broker that leads their copies.
+    pub(crate) destination: BrokerId,
+    /// A number below `fetchers_per_broker`.
+    pub(crate) number: u16,
+    pub(crate) isolation: Isolation,
+}
+
+/// Kafka's `isolation.level` of a Fetch.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Isolation {
+    ReadCommitted,
+    ReadUncommitted,
+}
+
+/// The key of a connection for Produce requests.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
+pub(crate) struct LaneKey {
+    pub(crate) broker: BrokerId,
+    pub(crate) number: u16,
+}
+
+/// The key of a connection for control batches.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct MarkerLane {
+    pub(crate) broker: BrokerId,
+    /// The connection is for wide holes.
+    pub(crate) is_wide: bool,
+}

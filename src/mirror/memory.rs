@@ -1,0 +1,177 @@
+//! The memory for records between fetch and acknowledged append. Each destination broker has a share, so that a slow broker does not take
+//! the memory of the others. Must not know what the bytes are.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+use rustc_hash::FxHashMap;
+
+use crate::domain::types::BrokerId;
+
+/// The memory of a mirror, in shares for each destination broker.
+#[derive(Debug)]
+pub(crate) struct Memory {
+    total_bytes: Arc<AtomicUsize>,
+    pools: FxHashMap<BrokerId, Arc<AtomicUsize>>,
+    /// Bytes for brokers that lead no partition any more. They take up memory until the last of them is freed.
+    left: Vec<Arc<AtomicUsize>>,
+    serial: u64,
+}
+
+/// Bytes that count against a broker's share until this value is dropped.
+#[derive(Debug)]
+pub(crate) struct Held {
+    pool: Arc<AtomicUsize>,
+    bytes: usize,
+    /// Bytes that were held earlier have a lower number.
+    serial: u64,
+    /// The bytes were fetched for a backlog, not by a long poll.
+    is_backlog: bool,
+}
+
+impl Held {
+    pub(crate) fn serial(&self) -> u64 {
+        self.serial
+    }
+
+    pub(crate) fn is_backlog(&self) -> bool {
+        self.is_backlog
+    }
+
+    pub(crate) fn for_backlog(mut self, is_backlog: bool) -> Self {
+        self.is_backlog = is_backlog;
+        self
+    }
+}
+
+impl Drop for Held {
+    fn drop(&mut self) {
+        self.pool.fetch_sub(self.bytes, Ordering::Relaxed);
+    }
+}
+
+impl Memory {
+    pub(crate) fn new(total_bytes: Arc<AtomicUsize>) -> Self {
+        Self {
+            total_bytes,
+            pools: FxHashMap::default(),
+            left: Vec::new(),
+            serial: 0,
+        }
+    }
+
+    /// Sets the destination brokers that lead partitions of this mirror now.
+    pub(crate) fn set_brokers(&mut self, brokers: impl IntoIterator<Item = BrokerId>) {
+        let mut pools: FxHashMap<BrokerId, Arc<AtomicUsize>> = FxHashMap::default();
+        for broker in brokers {
+            let pool = self.pools.remove(&broker).unwrap_or_default();
+            pools.insert(broker, pool);
+        }
+        self.left
+            .extend(std::mem::replace(&mut self.pools, pools).into_values());
+        self.left.retain(|pool| pool.load(Ordering::Relaxed) > 0);
+    }
+
+    /// The size of each broker's share.
+    pub(crate) fn share_bytes(&self) -> usize {
+        let left = self.left.iter().map(|pool| pool.load(Ordering::Relaxed));
+        let total = self.total_bytes.load(Ordering::Relaxed);
+        total.saturating_sub(left.sum()) / self.pools.len().max(1)
+    }
+
+    /// The free part of `broker`'s share.
+    pub(crate) fn free_bytes(&self, broker: BrokerId) -> usize {
+        let held = self
+            .pools
+            .get(&broker)
+            .map_or(0, |pool| pool.load(Ordering::Relaxed));
+        self.share_bytes().saturating_sub(held)
+    }
+
+    /// The part of a share for the responses of all long polls. An idle long poll holds its memory all the time.
+    pub(crate) fn poll_bytes(&self) -> usize {
+        self.share_bytes() / 16
+    }
+
+    /// The part of a share for the responses of all backlogs.
+    pub(crate) fn backlog_bytes(&self) -> usize {
+        self.poll_bytes().saturating_mul(13)
+    }
+
+    /// True if the response of a long poll leaves room for joined batches.
+    pub(crate) fn has_room_for_poll(&self, broker: BrokerId, bytes: usize) -> bool {
+        self.free_bytes(broker) >= bytes.saturating_add(self.poll_bytes())
+    }
+
+    /// True if the response for a backlog also leaves room for long polls.
+    pub(crate) fn has_room_for_backlog(&self, broker: BrokerId, bytes: usize) -> bool {
+        self.has_room_for_poll(broker, bytes.saturating_add(self.poll_bytes()))
+    }
+
+    /// Counts `bytes` against `broker`'s share, even beyond its size, because the bytes have already arrived.
+    pub(crate) fn hold(&mut self, broker: BrokerId, bytes: usize) -> Held {
+        let pool = Arc::clone(self.pools.entry(broker).or_default());
+        pool.fetch_add(bytes, Ordering::Relaxed);
+        self.serial = self.serial.saturating_add(1);
+        Held {
+            pool,
+            bytes,
+            serial: self.serial,
+            is_backlog: false,
+        }
+    }
+
+    /// The held bytes of all brokers.
+    pub(crate) fn held_bytes(&self) -> usize {
+        self.pools
+            .values()
+            .chain(&self.left)
+            .map(|pool| pool.load(Ordering::Relaxed))
+            .sum()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_full_share_leaves_the_others_theirs() {
+        let mut memory = Memory::new(Arc::new(90.into()));
+        memory.set_brokers([BrokerId(1), BrokerId(2), BrokerId(3)]);
+        let held = memory.hold(BrokerId(1), 40);
+        assert_eq!(
+            (
+                memory.free_bytes(BrokerId(1)),
+                memory.free_bytes(BrokerId(2))
+            ),
+            (0, 30)
+        );
+        assert_eq!(memory.held_bytes(), 40);
+        drop(held);
+        assert_eq!(memory.free_bytes(BrokerId(1)), 30);
+    }
+
+    #[test]
+    fn shares_follow_the_brokers() {
+        let mut memory = Memory::new(Arc::new(90.into()));
+        memory.set_brokers([BrokerId(1)]);
+        let held = memory.hold(BrokerId(1), 10);
+        memory.set_brokers([BrokerId(1), BrokerId(2)]);
+        assert_eq!(
+            (
+                memory.free_bytes(BrokerId(1)),
+                memory.free_bytes(BrokerId(2))
+            ),
+            (35, 45)
+        );
+        memory.set_brokers([BrokerId(2)]);
+        assert_eq!(
+            (memory.free_bytes(BrokerId(2)), memory.held_bytes()),
+            (80, 10),
+            "what was for the lost broker is still there"
+        );
+        drop(held);
+        assert_eq!(memory.free_bytes(BrokerId(2)), 90);
+    }
+}

@@ -1,0 +1,97 @@
+//! Records and deletions that the source removed before they were copied: applies `on_gap`. Must not look for them.
+
+use std::time::Duration;
+
+use tracing::warn;
+
+use super::Partition;
+use crate::domain::partition::Cause;
+use crate::domain::records::align::OnGap;
+use crate::domain::state_topic::values::DataLoss;
+use crate::domain::types::LeaderEpoch;
+use crate::mirror::context::Context;
+use crate::mirror::effects::{Effects, Step};
+
+/// A lag may be overstated by this much, because both ends are read at different times.
+const LAG_TOLERANCE: Duration = Duration::from_secs(2);
+
+impl Partition {
+    /// The source has removed the next offsets, up to `start`: fills them, or fails the partition. True if the partition goes on.
+    pub(crate) fn bridge_gap(&mut self, start: i64, cx: &Context, effects: &mut Effects) -> bool {
+        let (from, last) = (self.queue.reading().offset, start.saturating_sub(1));
+        if start <= from {
+            return true;
+        }
+        if cx.parts.config.policy.on_gap == OnGap::Fail {
+            let reason = format!(
+                "the source removed offsets {from} to {last} before truemirror copied them (the source's log starts at {start}); to go on \
+                 without these records, set mirror.policy.on_gap = \"fill\", then run truemirror recover"
+            );
+            self.fail("gap", reason, Cause::Permanent, cx, effects);
+            return false;
+        }
+        let offsets = u64::try_from(start.saturating_sub(from)).unwrap_or(0);
+        // After a restart, the offsets of a gap that are not filled yet are counted again.
+        self.metrics.gap_offsets.inc_by(offsets);
+        warn!(
+            mirror = %cx.name, topic = %self.name.topic, partition = self.name.partition, from_offset = from, to_offset = last, offsets,
+            "the source removed these offsets before they were copied; truemirror fills them and raises the log start of the copy"
+        );
+        // The epoch of removed records is not known. A leader that gets a wrong epoch responds that the logs diverge.
+        self.push_hole(start, LeaderEpoch::NONE);
+        self.record_loss(self.recorded.data_loss().with_gap(from, start), effects);
+        effects.step(self.key(), Step::Append);
+        true
+    }
+
+    /// If the copy has lagged for longer than the source keeps deletions, it may have records that the source has deleted.
+    pub(crate) fn check_missed_deletions(
+        &mut self,
+        lag: Duration,
+        cx: &Context,
+        effects: &mut Effects,
+    ) {
+        let kept = cx.topics.tombstones_kept(&self.name.topic);
+        let Some(kept) = kept.filter(|kept| lag > kept.saturating_add(LAG_TOLERANCE)) else {
+            return;
+        };
+        let (behind, kept, from) = (
+            whole_seconds(lag),
+            whole_seconds(kept),
+            self.machine.acknowledged_end(),
+        );
+        if cx.parts.config.policy.on_gap == OnGap::Fail {
+            let reason = format!(
+                "the copy lagged by {behind} at offset {from}, but the source keeps deletions for only {kept} (delete.retention.ms): some \
+                 may have been missed; to go on, set mirror.policy.on_gap = \"fill\", then run truemirror recover, or mirror the topic \
+                 again"
+            );
+            return self.fail("uncertain", reason, Cause::Permanent, cx, effects);
+        }
+        let known = self.recorded.data_loss();
+        if known.uncertain_from.is_none() {
+            warn!(
+                mirror = %cx.name, topic = %self.name.topic, partition = self.name.partition, offset = from, %behind, %kept,
+                "the copy lagged for longer than the source keeps deletions (delete.retention.ms): some may have been missed, and the \
+                 copy may still have records that the source deleted; truemirror recover acknowledges this"
+            );
+            self.record_loss(
+                DataLoss {
+                    uncertain_from: Some(from),
+                    ..known
+                },
+                effects,
+            );
+        }
+    }
+
+    fn record_loss(&mut self, all: DataLoss, effects: &mut Effects) {
+        if self.recorded.queue_data_loss(all) {
+            effects.step(self.key(), Step::WriteState);
+        }
+    }
+}
+
+fn whole_seconds(time: Duration) -> humantime::FormattedDuration {
+    humantime::format_duration(Duration::from_secs(time.as_secs()))
+}

@@ -1,0 +1,88 @@
+//! The destination broker and the lane to which a partition is appended. Must not append.
+
+use std::sync::Arc;
+
+use crate::config::Acks;
+use crate::domain::types::{BrokerId, LeaderEpoch};
+use crate::mirror::keys::LaneKey;
+
+/// The number of lanes for each broker with acks=all. A connection then stands still until the followers have its batches, so more
+/// connections help. With acks=1, one connection keeps a broker busy.
+const LANES_ACKS_ALL: i32 = 3;
+
+/// The destination's leader of a partition, as appends see it.
+#[derive(Debug, Default)]
+pub(crate) struct DestinationLeader {
+    leader: Option<(BrokerId, LeaderEpoch)>,
+    /// How often the lane had lost its connection when the machine last read the leader's log.
+    lane_losses: u64,
+    /// This process has filled a hole of the partition. The batch in front of each further hole waits for the followers.
+    has_holes: bool,
+    /// The broker whose lane lists the partition as ready to send. Entries in the lanes of earlier leaders are void.
+    listed_at: Option<BrokerId>,
+    /// The broker's error message about the last refused batch.
+    refusal: Option<Arc<str>>,
+}
+
+impl DestinationLeader {
+    pub(crate) fn leader(&self) -> Option<(BrokerId, LeaderEpoch)> {
+        self.leader
+    }
+
+    pub(crate) fn broker(&self) -> Option<BrokerId> {
+        self.leader.map(|(broker, _)| broker)
+    }
+
+    pub(crate) fn follow(&mut self, leader: Option<(BrokerId, LeaderEpoch)>) {
+        self.leader = leader;
+    }
+
+    /// With acks=1, partitions with holes have lane 1. Their batches wait for the followers, which must not delay other partitions.
+    pub(super) fn lane(&self, acks: Acks, partition: i32) -> Option<LaneKey> {
+        let number = match acks {
+            Acks::Leader => u16::from(self.has_holes),
+            Acks::All => u16::try_from(partition % LANES_ACKS_ALL).unwrap_or(0),
+        };
+        self.broker().map(|broker| LaneKey { broker, number })
+    }
+
+    pub(crate) fn lane_losses(&self) -> u64 {
+        self.lane_losses
+    }
+
+    pub(crate) fn set_lane_losses(&mut self, losses: u64) {
+        self.lane_losses = losses;
+    }
+
+    pub(crate) fn has_holes(&self) -> bool {
+        self.has_holes
+    }
+
+    /// True for the first hole, which moves the partition to another lane.
+    pub(crate) fn add_hole(&mut self) -> bool {
+        !std::mem::replace(&mut self.has_holes, true)
+    }
+
+    /// Notes an entry in the leader's lane. False if the lane has an entry already.
+    pub(crate) fn list(&mut self) -> bool {
+        let broker = self.broker();
+        std::mem::replace(&mut self.listed_at, broker) != broker
+    }
+
+    /// Takes the partition off the list of this broker's lane. False if the entry was void.
+    pub(crate) fn unlist(&mut self, broker: BrokerId) -> bool {
+        self.listed_at.take_if(|at| *at == broker).is_some()
+    }
+
+    pub(super) fn void_entries(&mut self) {
+        self.listed_at = None;
+    }
+
+    pub(crate) fn refused(&mut self, message: Option<Arc<str>>) {
+        self.refusal = message;
+    }
+
+    pub(crate) fn take_refusal(&mut self) -> Option<Arc<str>> {
+        self.refusal.take()
+    }
+}

@@ -1,0 +1,112 @@
+//! Reads and records the [history](crate::domain::failback::history) of a partition. Must not decide what it means.
+
+use tracing::warn;
+
+use super::Partition;
+use crate::coordinator::Earlier;
+use crate::domain::failback::history::{OwnRound, behind_stop, stopped_ends};
+use crate::domain::records::align::Shared;
+use crate::domain::shard::PartitionWrite;
+use crate::domain::state_topic::state::PartitionState;
+use crate::domain::types::TopicId;
+use crate::mirror::context::Context;
+use crate::verify::alignment::Agreed;
+
+fn earlier(cx: &Context) -> Earlier<'_> {
+    Earlier {
+        mirror: &cx.name,
+        here: cx.parts.states.model(),
+        there: None,
+    }
+}
+
+impl Partition {
+    pub(super) fn ids(&self) -> (TopicId, TopicId) {
+        (self.source_topic_id, self.destination_topic_id)
+    }
+
+    /// The newest round. The topic's entry has the rounds of the source's state topic.
+    pub(crate) fn shared(&self, cx: &Context) -> Shared {
+        let entry = cx.topics.topics.get(&self.name.topic);
+        let known = entry.map(|entry| entry.shared(self.name.partition));
+        let shared = earlier(cx).renewed(&self.name, self.ids(), known.unwrap_or_default());
+        shared.with_state(self.recorded.value())
+    }
+
+    /// See [`stopped_ends`]. The other partitions matter only if this partition `ends_as_stopped`.
+    pub(crate) fn stopped_ends(
+        &self,
+        ends_as_stopped: bool,
+        cx: &Context,
+    ) -> Option<Vec<(i32, i64)>> {
+        let (topic, (source, destination)) = (&self.name.topic, self.ids());
+        let entry = cx.topics.topics.get(topic).filter(|_| ends_as_stopped);
+        let partitions = entry.map_or(0, |entry| entry.partitions);
+        let shared = earlier(cx).shared(topic, source, destination, partitions);
+        stopped_ends(&shared, cx.parts.config.policy.on_divergence)
+    }
+
+    /// Takes the result of a comparison that found no difference.
+    pub(crate) fn agreed(&mut self, agreed: Agreed, cx: &Context) {
+        self.logs.compared(
+            agreed.source_log_start_offset,
+            agreed.destination_log_start_offset,
+        );
+        let log_end = agreed.destination_log_end_offset;
+        let left_out = agreed.left_out.iter().map(|one| one.first_offset).min();
+        self.queue.agreed(agreed.source_epoch, agreed.left_out);
+        let equal_end = left_out.or(agreed.source_ends_at).unwrap_or(log_end);
+        let (ids, shared, epoch) = (self.ids(), self.shared(cx), self.queue.cursor_epoch());
+        self.own.compared(ids, shared, (equal_end, log_end), epoch);
+        if left_out.is_some() {
+            self.own.finish();
+        }
+        let before = std::mem::replace(&mut self.source_ends_at, agreed.source_ends_at);
+        if let Some(offset) = agreed.source_ends_at.filter(|_| before.is_none()) {
+            warn!(
+                mirror = &*cx.name, topic = %self.name.topic, partition = self.name.partition, offset, reason = behind_stop(offset),
+                "the destination has all records of the source, but cannot take the next one"
+            );
+        }
+    }
+
+    /// Notes that the destination has the offsets below `end`.
+    pub(super) fn note_end(&mut self, end: i64) {
+        if self.undecided().is_some() || self.is_fencing() {
+            self.own.finish();
+        }
+        self.own.acknowledged(end, self.queue.cursor_epoch());
+    }
+
+    /// Adds the round of the partition to a write of its state.
+    pub(super) fn add_history(&mut self, write: &mut PartitionWrite, cx: &Context) {
+        let ids = self.ids();
+        if write.state == Some(PartitionState::LogTruncation) {
+            self.own = OwnRound::default();
+            self.source_ends_at = None;
+        }
+        if let Some(divergence) = write.divergence.filter(|found| found.offset >= 0) {
+            self.own.differs_at(divergence.offset);
+        }
+        write.history = self.own.round(ids);
+        if write.state == Some(PartitionState::Mirroring) {
+            write.adopted_below = write.history.map(|round| round.written_from);
+        }
+        if let Some(last) = write.last_mirror {
+            let recorded = cx.parts.states.model().history(&self.state_key(cx));
+            let was_copying = matches!(
+                self.recorded.value().previous_state,
+                PartitionState::Mirroring | PartitionState::EpochFencing
+            );
+            write.history =
+                Some(
+                    self.own
+                        .stopped(ids, recorded, was_copying, last.last_mirror_offset),
+                );
+        }
+        // Without ids, a topic cannot be told from a later topic of the same name.
+        write.history = write
+            .history
+            .filter(|_| !ids.0.is_zero() && !ids.1.is_zero());
+    }
+}

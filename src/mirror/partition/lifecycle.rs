@@ -1,0 +1,248 @@
+//! Passes events to the [lifecycle](crate::domain::partition::Lifecycle) of a partition, and carries out their effects. Must not decide.
+
+use tokio::time::Instant;
+use tracing::{debug, error, info};
+
+use super::shortfall::LeftBehind;
+use super::{Partition, append_config};
+use crate::domain::append::{AppendMachine, ResumeCause};
+use crate::domain::failback::recreate::begins_anew;
+use crate::domain::partition::{
+    Cause, Effect, Event, FailureReport, Now, Recovery, Report, write_state,
+};
+use crate::domain::shard::PartitionWrite;
+use crate::domain::state_topic::state::PartitionState;
+use crate::domain::state_topic::values::LastMirrorEpochsValue;
+use crate::mirror::context::Context;
+use crate::mirror::effects::{Effects, Step, Timer};
+
+impl Partition {
+    pub(crate) fn on(&mut self, event: Event<Instant>, cx: &Context, effects: &mut Effects) {
+        let now = Now {
+            time: Instant::now(),
+            mirror: &cx.name,
+            name: &self.name,
+            retry: &cx.parts.config.retry,
+            on_divergence: cx.parts.config.policy.on_divergence,
+            recorded: &self.recorded,
+            machine: &self.machine,
+            topic: cx.topics.topics.get(&self.name.topic),
+            destination_topic_id: self.destination_topic_id,
+            is_failure_outdated: self.is_failure_outdated(cx),
+            may_start: cx.producer_expiration.is_some() && !cx.is_ending,
+        };
+        for effect in self.lifecycle.on(event, &now) {
+            self.carry_out(effect, cx, effects);
+        }
+    }
+
+    /// `kind` is the label of the error in the metrics.
+    pub(crate) fn fail(
+        &mut self,
+        kind: &'static str,
+        reason: String,
+        cause: Cause,
+        cx: &Context,
+        effects: &mut Effects,
+    ) {
+        self.on(
+            Event::Error {
+                kind,
+                reason,
+                cause,
+            },
+            cx,
+            effects,
+        );
+    }
+
+    /// Fails a partition whose next batch cannot be copied, once everything in front of the batch is appended.
+    pub(crate) fn fail_if_blocked(&mut self, cx: &Context, effects: &mut Effects) {
+        if let Some((kind, reason)) = self.queue.reading().blocked()
+            && self.queue.is_empty()
+            && self.machine.in_flight() == 0
+            && !self.machine.is_filling()
+        {
+            self.fail(kind, reason.to_owned(), Cause::Passing, cx, effects);
+        }
+    }
+
+    /// The machine is ready at `cursor`. The queue stays if it continues there.
+    pub(crate) fn position(&mut self, cursor: i64, cx: &Context, effects: &mut Effects) {
+        self.round = self.round.saturating_add(1);
+        self.on(Event::Positioned, cx, effects);
+        // The last step of a stop does not compare the logs.
+        if self.is_fencing() {
+            self.own.found_end(cursor);
+        }
+        let is_first = self.machine.resume_cause() == ResumeCause::Started;
+        let continues_copy = is_first && self.logs.destination_start < Some(cursor);
+        self.metrics
+            .offsets_filled
+            .inc_by(self.queue.position(cursor, continues_copy));
+        effects.steps(self.key(), [Step::Begin, Step::Advance]);
+    }
+
+    /// Counts the batches and fillers below `end_offset`, and frees their memory.
+    pub(crate) fn acknowledged(&mut self, end_offset: i64, cx: &Context, effects: &mut Effects) {
+        let counted = self.queue.acknowledge(end_offset);
+        self.note_end(end_offset);
+        self.on(Event::Acknowledged(end_offset), cx, effects);
+        effects.step(self.key(), Step::Advance);
+        self.metrics.offsets_filled.inc_by(counted.filled);
+        if let Some(prefix) = self.state().prefix() {
+            self.metrics.offsets_filled.inc_by(counted.records);
+            // The removal of the prefix waits for the high watermark.
+            if self.machine.acknowledged_end() >= prefix.end_offset {
+                effects.steps(self.key(), [Step::ReadWatermark, Step::Trim]);
+            }
+        } else {
+            self.metrics.records_mirrored.inc_by(counted.records);
+            self.metrics.bytes_mirrored.inc_by(counted.bytes);
+            self.metrics.batches_mirrored.inc_by(counted.batches);
+        }
+        effects.steps(self.key(), [Step::FailIfBlocked, Step::Fetch, Step::Append]);
+    }
+
+    /// The source has named its high watermark during a stop.
+    pub(crate) fn count_left_behind(&mut self, source_end: i64) {
+        if let Some(left) = &mut self.left_behind {
+            left.set_source_end(source_end);
+        }
+    }
+
+    fn is_failure_outdated(&self, cx: &Context) -> bool {
+        let recorded = self.recorded.value();
+        recorded.state == PartitionState::Failed && {
+            let topic = cx.parts.states.model().topic(&cx.name, &self.name.topic);
+            begins_anew(
+                recorded,
+                self.destination_topic_id,
+                topic.unwrap_or_default().destination_topic_id,
+            )
+        }
+    }
+
+    fn carry_out(&mut self, effect: Effect<Instant>, cx: &Context, effects: &mut Effects) {
+        let key = self.key();
+        match effect {
+            Effect::Write(write) => self.write(write, cx, effects),
+            Effect::EndWork => self.renew(self.machine.config().clone()),
+            Effect::Restart => {
+                self.renew(append_config(
+                    &self.name,
+                    self.recorded.value().producer_generation,
+                    cx,
+                ));
+                self.destination
+                    .follow(cx.parts.destination.leader(&self.name));
+                self.drive(effects, AppendMachine::start);
+            }
+            Effect::StandStill => {
+                self.machine.end_fill();
+                self.drop_queue();
+            }
+            Effect::RetryAt(at) => effects.wake_at(at, Timer::Retry(key)),
+            Effect::Reconcile => effects.step(key, Step::Reconcile),
+            Effect::Copy => effects.step(key, Step::Copy),
+            Effect::Advance => effects.step(key, Step::Advance),
+            Effect::Fetch => effects.step(key, Step::Fetch),
+            Effect::Append => effects.step(key, Step::Append),
+            Effect::HoldConfigs => effects.step(key, Step::HoldConfigs),
+            Effect::Release => effects.step(key, Step::Release),
+            Effect::CatchUp => {
+                self.left_behind = None;
+                self.source.responded(Instant::now());
+                // The partition may be listed as a backlog, but a failover does not back off.
+                self.destination.void_entries();
+                effects.step(key, Step::AllowHoldAgain);
+            }
+            Effect::LeaveBehind(shortfall) => self.left_behind = Some(LeftBehind::new(shortfall)),
+            Effect::CountMissing if !self.has_same_topics(cx) => {}
+            Effect::CountMissing | Effect::ReadSourceEnds => {
+                effects.step(key, Step::ReadSourceEnds)
+            }
+            Effect::ReadUndecided(range) => effects.step(key, Step::ReadUndecided(range)),
+            Effect::DropQueue => self.drop_queue(),
+            Effect::Fence => {
+                self.warn_of_missing(self.machine.acknowledged_end(), cx);
+                self.drop_queue();
+                self.drive(effects, AppendMachine::fence);
+            }
+            Effect::WriteStopped(end) => {
+                let write = PartitionWrite {
+                    last_mirror: Some(LastMirrorEpochsValue {
+                        last_mirror_epoch: self.queue.cursor_epoch(),
+                        last_mirror_offset: end,
+                    }),
+                    ..write_state(PartitionState::Stopped)
+                };
+                self.write(write, cx, effects);
+            }
+            Effect::Report(report) => self.report(report, cx, effects),
+        }
+    }
+
+    fn write(&mut self, mut write: PartitionWrite, cx: &Context, effects: &mut Effects) {
+        self.add_history(&mut write, cx);
+        self.recorded.queue(write);
+        effects.step(self.key(), Step::WriteState);
+    }
+
+    /// Warns if a stop at `end` leaves records at the source.
+    fn warn_of_missing(&mut self, end: i64, cx: &Context) {
+        let end = self
+            .lifecycle
+            .differs_from()
+            .map_or(end, |offset| offset.min(end));
+        let last_known = self.logs.source_ends.map(|ends| ends.high_watermark);
+        if let Some(left) = &mut self.left_behind {
+            left.warn(&cx.name, &self.name, end, last_known);
+        }
+    }
+
+    fn report(&mut self, report: Report<Instant>, cx: &Context, effects: &mut Effects) {
+        if let Report::Stopped { end, .. } = report {
+            self.warn_of_missing(end, cx);
+            effects.step(self.key(), Step::Trim);
+        }
+        let (mirror, topic, partition) = (&cx.name, &self.name.topic, self.name.partition);
+        match report {
+            Report::Mirroring { offset } => {
+                self.metrics.set_state(self.shown_state());
+                info!(%mirror, %topic, partition, offset, "mirroring");
+            }
+            Report::Resting => {
+                let state = self.shown_state();
+                info!(%mirror, %topic, partition, %state, "partition is paused or stopped, truemirror copies nothing into it");
+            }
+            Report::NextProducerId { generation } => {
+                info!(%mirror, %topic, partition, generation, "all epochs of the producer id are used, continuing with the next producer id");
+            }
+            Report::Stopped { end, fenced } => {
+                info!(%mirror, %topic, partition, end_offset = end, fenced, "stopped")
+            }
+            Report::Failed(report) => self.report_failure(&report, cx),
+        }
+    }
+
+    fn report_failure(&self, report: &FailureReport<Instant>, cx: &Context) {
+        cx.count(&cx.parts.metrics.failures, report.kind);
+        let (mirror, topic, partition) = (&cx.name, &self.name.topic, self.name.partition);
+        let reason = &report.failure.reason;
+        let retry_in = match report.failure.way_out {
+            _ if report.is_repaired => {
+                return info!(%mirror, %topic, partition, %reason, "partition diverged");
+            }
+            Recovery::Retry(_) if report.is_repeated => {
+                return debug!(%mirror, %topic, partition, attempt = report.attempt, %reason, "failed again");
+            }
+            Recovery::Retry(at) => format!("{:.1?}", at.saturating_duration_since(Instant::now())),
+            Recovery::Topic {
+                is_permanent: false,
+            } => "metadata_refresh_interval".to_owned(),
+            Recovery::Topic { is_permanent: true } | Recovery::Operator => "never".to_owned(),
+        };
+        error!(%mirror, %topic, partition, %retry_in, %reason, "partition FAILED");
+    }
+}

@@ -1,0 +1,444 @@
+//! The partitions that this process mirrors. A [`Partition`] joins the pieces of one partition, and each piece owns its state. Must not
+//! send a request.
+
+mod data_loss;
+mod destination_leader;
+mod history;
+mod lifecycle;
+mod queue;
+mod samples;
+mod shortfall;
+mod source_leader;
+mod table;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use self::destination_leader::DestinationLeader;
+pub(crate) use self::queue::{Entry, Queue, Queued};
+pub(crate) use self::samples::Samples;
+use self::shortfall::LeftBehind;
+pub(crate) use self::shortfall::UNKNOWN;
+use self::source_leader::SourceLeader;
+pub(crate) use self::table::Partitions;
+use super::context::Context;
+use super::effects::Effects;
+use super::keys::{LaneKey, PartitionKey, Tag};
+use super::ownership::{Permit, Permits};
+use crate::domain::append::{
+    AppendConfig, AppendMachine, Effect, PRODUCER_EXPIRATION, Send, Span, producer_id,
+};
+use crate::domain::failback::history::OwnRound;
+use crate::domain::partition::{
+    Lifecycle, Logs, Motion, Progress, Recorded, State, Trim, Undecided,
+};
+use crate::domain::state_topic::state::PartitionState;
+use crate::domain::state_topic::values::MirrorPartition;
+use crate::domain::throughput::lag::UpToDate;
+use crate::domain::topics::desired::{TopicGate, TopicIdentity, sight};
+use crate::domain::types::{LeaderEpoch, TopicId, TopicPartition};
+use crate::host::random::random;
+use crate::metrics::PartitionMetrics;
+
+/// One mirrored partition.
+///
+/// Memory: about 1,200 bytes with its metric handles, and its queued batches, which are bounded by `limits.memory`.
+#[derive(Debug)]
+pub(crate) struct Partition {
+    tag: Tag,
+    name: TopicPartition,
+    source_topic_id: TopicId,
+    destination_topic_id: TopicId,
+    lifecycle: Lifecycle<Instant>,
+    recorded: Recorded,
+    machine: AppendMachine,
+    /// Replaced with the machine.
+    permits: Permits,
+    /// Rises each time the machine gets a position. Responses to earlier Produce requests are dropped.
+    round: u64,
+    source: SourceLeader,
+    destination: DestinationLeader,
+    queue: Queue,
+    logs: Logs,
+    own: OwnRound,
+    /// The end of the source's log, while the destination is ahead by the control records of a stop. The source's next batch ends the wait.
+    source_ends_at: Option<i64>,
+    up_to_date: UpToDate<Instant>,
+    progress: Progress<Instant>,
+    left_behind: Option<LeftBehind>,
+    samples: Samples,
+    metrics: PartitionMetrics,
+}
+
+/// The producer id depends on the `generation` in the partition's state.
+fn append_config(name: &TopicPartition, generation: i32, cx: &Context) -> AppendConfig {
+    AppendConfig {
+        max_in_flight: cx.parts.config.append.max_in_flight,
+        producer_expiration: cx.producer_expiration.unwrap_or(PRODUCER_EXPIRATION),
+        max_batch_bytes: match cx.topics.topics.get(&name.topic).map(|entry| &entry.gate) {
+            Some(TopicGate::Held(hold)) => hold.max_message_bytes,
+            Some(TopicGate::Unheld | TopicGate::Failed { .. }) | None => usize::MAX,
+        },
+        ..AppendConfig::new(producer_id(&cx.name, name, generation))
+    }
+}
+
+impl Partition {
+    fn new(
+        key: PartitionKey,
+        name: TopicPartition,
+        ids: (TopicId, TopicId),
+        config: AppendConfig,
+        metrics: PartitionMetrics,
+    ) -> Self {
+        metrics.set_state(PartitionState::Unknown);
+        Self {
+            tag: Tag { key, generation: 0 },
+            name,
+            source_topic_id: ids.0,
+            destination_topic_id: ids.1,
+            lifecycle: Lifecycle::new(random()),
+            recorded: Recorded::default(),
+            machine: AppendMachine::new(config),
+            permits: Permits::default(),
+            round: 0,
+            source: SourceLeader::new(),
+            destination: DestinationLeader::default(),
+            queue: Queue::new(LeaderEpoch::NONE),
+            logs: Logs::default(),
+            own: OwnRound::default(),
+            source_ends_at: None,
+            up_to_date: UpToDate::new(Instant::now()),
+            progress: Progress::new(Instant::now()),
+            left_behind: None,
+            samples: Samples::default(),
+            metrics,
+        }
+    }
+
+    // ---- the pieces
+
+    pub(crate) fn key(&self) -> PartitionKey {
+        self.tag.key
+    }
+
+    pub(crate) fn tag(&self) -> Tag {
+        self.tag
+    }
+
+    pub(crate) fn name(&self) -> &TopicPartition {
+        &self.name
+    }
+
+    /// The partition as an entry of a request.
+    pub(crate) fn target(&self) -> (Tag, TopicPartition) {
+        (self.tag, self.name.clone())
+    }
+
+    pub(crate) fn state_key(&self, cx: &Context) -> MirrorPartition {
+        MirrorPartition {
+            mirror: Arc::clone(&cx.name),
+            partition: self.name.clone(),
+        }
+    }
+
+    pub(crate) fn source_topic_id(&self) -> TopicId {
+        self.source_topic_id
+    }
+
+    pub(crate) fn destination_topic_id(&self) -> TopicId {
+        self.destination_topic_id
+    }
+
+    pub(crate) fn lifecycle(&self) -> &Lifecycle<Instant> {
+        &self.lifecycle
+    }
+
+    pub(crate) fn state(&self) -> &State<Instant> {
+        self.lifecycle.state()
+    }
+
+    pub(crate) fn recorded(&self) -> &Recorded {
+        &self.recorded
+    }
+
+    pub(crate) fn recorded_mut(&mut self) -> &mut Recorded {
+        &mut self.recorded
+    }
+
+    pub(crate) fn machine(&self) -> &AppendMachine {
+        &self.machine
+    }
+
+    pub(crate) fn permit(&self, cx: &Context) -> Permit {
+        self.permits.issue(&cx.ownership)
+    }
+
+    pub(crate) fn round(&self) -> u64 {
+        self.round
+    }
+
+    pub(crate) fn source(&self) -> &SourceLeader {
+        &self.source
+    }
+
+    pub(crate) fn source_mut(&mut self) -> &mut SourceLeader {
+        &mut self.source
+    }
+
+    pub(crate) fn destination(&self) -> &DestinationLeader {
+        &self.destination
+    }
+
+    pub(crate) fn destination_mut(&mut self) -> &mut DestinationLeader {
+        &mut self.destination
+    }
+
+    pub(crate) fn lane(&self, cx: &Context) -> Option<LaneKey> {
+        self.destination
+            .lane(cx.parts.config.append.acks, self.name.partition)
+    }
+
+    pub(crate) fn queue(&self) -> &Queue {
+        &self.queue
+    }
+
+    pub(crate) fn queue_mut(&mut self) -> &mut Queue {
+        &mut self.queue
+    }
+
+    pub(crate) fn logs(&self) -> &Logs {
+        &self.logs
+    }
+
+    pub(crate) fn logs_mut(&mut self) -> &mut Logs {
+        &mut self.logs
+    }
+
+    pub(crate) fn source_ends_at(&self) -> Option<i64> {
+        self.source_ends_at
+    }
+
+    pub(crate) fn samples(&self) -> &Samples {
+        &self.samples
+    }
+
+    pub(crate) fn samples_mut(&mut self) -> &mut Samples {
+        &mut self.samples
+    }
+
+    pub(crate) fn metrics(&self) -> &PartitionMetrics {
+        &self.metrics
+    }
+
+    // ---- the append machine and the queue
+
+    /// Passes an event to the append machine, and queues its effect.
+    pub(crate) fn drive(
+        &mut self,
+        effects: &mut Effects,
+        event: impl FnOnce(&mut AppendMachine) -> Effect,
+    ) {
+        effects.machine(self.tag, event(&mut self.machine));
+    }
+
+    /// The same for an effect that the caller handles.
+    pub(crate) fn drive_now(&mut self, event: impl FnOnce(&mut AppendMachine) -> Effect) -> Effect {
+        event(&mut self.machine)
+    }
+
+    /// Takes a batch as sent. `replicated` forces acks=all.
+    pub(crate) fn append(
+        &mut self,
+        span: &Span,
+        replicated: bool,
+        now_ms: i64,
+    ) -> Result<Send, Effect> {
+        match replicated {
+            true => self.machine.append_replicated(span, now_ms),
+            false => self.machine.append(span, now_ms),
+        }
+    }
+
+    /// Replaces the machine, and forgets everything that belonged to the old machine.
+    fn renew(&mut self, config: AppendConfig) {
+        self.machine = AppendMachine::new(config);
+        self.tag.generation = self.tag.generation.saturating_add(1);
+        self.permits = Permits::default();
+        self.round = self.round.saturating_add(1);
+        self.destination.take_refusal();
+        self.logs.removed_below = None;
+        self.source.set_delayed(false);
+        self.queue = Queue::new(self.queue.cursor_epoch());
+    }
+
+    /// Drops the queue to free its memory. The batches are fetched again from the machine's cursor, or from the end of the hole that it
+    /// fills.
+    pub(crate) fn drop_queue(&mut self) {
+        self.queue
+            .clear(self.machine.cursor(), self.machine.is_filling());
+    }
+
+    /// Queues a hole from the next offset to fetch up to `end_offset`.
+    pub(crate) fn push_hole(&mut self, end_offset: i64, epoch: LeaderEpoch) {
+        self.queue
+            .push_hole(end_offset, epoch, self.machine.is_filling());
+    }
+
+    /// A partition that cannot append for some time drops its queue. A hole stays if this process may not fill it now.
+    pub(crate) fn free_stalled_queue(&mut self, now: Instant) {
+        let cursor = self.machine.cursor();
+        let comes_first =
+            cursor.is_none() || self.machine.in_flight() > 0 || self.queue.next_hole().is_some();
+        let is_stalled = comes_first || self.source.unconfirmed_since().is_some();
+        self.queue.check_stall(is_stalled, comes_first, cursor, now);
+    }
+
+    // ---- facts
+
+    /// True if the partition awaits no response of the destination.
+    pub(crate) fn is_drained(&self) -> bool {
+        self.machine.in_flight() == 0
+            && !self.machine.is_filling()
+            && self.state().trim() != Trim::InFlight
+    }
+
+    /// True if the copy is complete and waits for nothing, so that a tick has no work. Most partitions of a cluster are idle.
+    pub(crate) fn is_idle(&self) -> bool {
+        let (state, recorded) = (self.state(), self.recorded.value().state);
+        matches!(
+            state,
+            State::Copying {
+                held_back: None,
+                ..
+            }
+        ) && recorded == PartitionState::Mirroring
+            && self.source.unconfirmed_since().is_none()
+            && self.queue.is_idle()
+            && self.is_replicated()
+            && self.logs.undecided() == Some(0)
+            && state.wanted_start(&self.logs, recorded).is_none()
+    }
+
+    /// True if the destination's followers are known to have all acknowledged records.
+    pub(crate) fn is_replicated(&self) -> bool {
+        self.logs.destination_high_watermark >= Some(self.machine.acknowledged_end())
+    }
+
+    /// True if the destination has all records of the source up to the machine's cursor, and must keep them.
+    pub(crate) fn is_copied(&self) -> bool {
+        self.shown_state() == PartitionState::Mirroring && self.machine.is_positioned()
+    }
+
+    /// True if fetched batches may be appended. A new leader of the source must first confirm the copied records.
+    pub(crate) fn may_append(&self) -> bool {
+        self.state().copies() && self.source.unconfirmed_since().is_none()
+    }
+
+    /// True if only the end of the destination's log matters to a stop.
+    pub(crate) fn is_fencing(&self) -> bool {
+        self.state().stop().is_some_and(|stop| stop.is_last())
+    }
+
+    /// During a stop: the source's transactions behind its last stable offset.
+    pub(crate) fn undecided(&self) -> Option<&Undecided> {
+        self.state().stop()?.undecided()
+    }
+
+    /// The number of decided offsets of the source that are not fetched yet.
+    pub(crate) fn unfetched(&self) -> i64 {
+        let end = self.logs.source_ends.map(|ends| ends.last_stable_offset);
+        end.map_or(0, |end| end.saturating_sub(self.queue.reading().offset))
+    }
+
+    /// False if a cluster has deleted or replaced the topic. The offsets of both logs then have nothing to do with each other.
+    pub(crate) fn has_same_topics(&self, cx: &Context) -> bool {
+        let gate = cx
+            .topics
+            .topics
+            .get(&self.name.topic)
+            .map(|entry| &entry.gate);
+        let found = cx.parts.source.leaders().topic_id(&self.name.topic);
+        !matches!(
+            gate,
+            Some(TopicGate::Failed {
+                permanent: true,
+                ..
+            })
+        ) && sight(self.source_topic_id, Some(found), 0) == TopicIdentity::Same
+    }
+
+    /// True if the partition is STOPPED, but an ACL still denies writes to its topic.
+    pub(crate) fn is_only_denied(&self) -> bool {
+        self.recorded.value().state == PartitionState::Stopped
+            && self
+                .lifecycle
+                .desired()
+                .is_some_and(|desired| desired.write_denied)
+    }
+
+    /// The state that operators see.
+    pub(crate) fn shown_state(&self) -> PartitionState {
+        match self.state().state(self.recorded.value().state) {
+            PartitionState::Stopped if self.is_only_denied() => PartitionState::Stopping,
+            state => state,
+        }
+    }
+
+    // ---- lag
+
+    /// The decided offsets of the source that the copy lacks. Offsets behind a difference are no copies.
+    pub(crate) fn lag_records(&self) -> Option<i64> {
+        let mut logs = self.logs;
+        if let (Some(end), Some(offset)) = (
+            &mut logs.destination_high_watermark,
+            self.lifecycle.differs_from(),
+        ) {
+            *end = offset.min(*end);
+        }
+        logs.lag()
+    }
+
+    /// The time since the destination last had everything that the source had.
+    pub(crate) fn lag(&self, now: Instant) -> Duration {
+        now.saturating_duration_since(self.up_to_date.at())
+    }
+
+    /// A source that was silent for longer than `long_poll` may have newer records.
+    pub(crate) fn update_lag(&mut self, now: Instant, long_poll: Duration) {
+        if self.shown_state() == PartitionState::Mirroring
+            && let (Some(source), Some(copied)) =
+                (self.logs.source_ends, self.logs.destination_high_watermark)
+        {
+            let known_at = match self.source.is_silent(now, long_poll) {
+                true => self.source.responded_at(),
+                false => now,
+            };
+            self.up_to_date
+                .look(known_at, source.last_stable_offset, copied);
+        }
+    }
+
+    pub(crate) fn stands_still(&self) -> bool {
+        self.progress.stands_still()
+    }
+
+    /// Returns news for the log.
+    pub(crate) fn update_progress(&mut self, now: Instant, waits: bool) -> Option<Motion<Instant>> {
+        self.progress
+            .update(now, self.logs.destination_high_watermark, waits)
+    }
+}
+
+#[cfg(test)]
+impl Partition {
+    pub(crate) fn set_state(&mut self, state: State<Instant>) {
+        self.lifecycle.set_state(state);
+    }
+
+    pub(crate) fn machine_mut(&mut self) -> &mut AppendMachine {
+        &mut self.machine
+    }
+}

@@ -1,0 +1,425 @@
+//! The batches and holes of a partition between their fetch and their acknowledgement, in the order of their offsets. Must not fetch or send.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use crate::domain::append::Span;
+use crate::domain::partition::{Hidden, Reading};
+use crate::domain::types::LeaderEpoch;
+use crate::mirror::memory::Held;
+use crate::wire::batch::RawBatch;
+
+/// A partition with more queued bytes has a backlog, even if all its records are fetched.
+const BACKLOG_BYTES: usize = 256 * 1024;
+
+/// A partition that cannot append for this time frees the memory of its queue.
+const STALL: Duration = Duration::from_secs(1);
+
+/// A batch between its fetch and its acknowledgement, with its share of the memory of its frame.
+#[derive(Debug)]
+pub(crate) struct Queued {
+    pub(crate) span: Span,
+    pub(crate) batch: RawBatch,
+    pub(crate) held: Arc<Held>,
+}
+
+impl Queued {
+    pub(crate) fn new(batch: RawBatch, held: Arc<Held>) -> Self {
+        let header = batch.header;
+        let span = Span {
+            first_offset: header.base_offset,
+            end_offset: header.end_offset(),
+            max_timestamp: header.max_timestamp,
+            size_bytes: header.size_bytes,
+            batches: 1,
+        };
+        Self { span, batch, held }
+    }
+}
+
+/// Offsets at which consumers of the source see no record.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Hole {
+    /// The first offset of the hole, inclusive.
+    pub(crate) first_offset: i64,
+    /// The next offset after the hole.
+    pub(crate) end_offset: i64,
+    /// The source's leader epoch at the end of the hole.
+    pub(crate) epoch: LeaderEpoch,
+    /// The first offset that was filled, and when.
+    pub(crate) begun: Option<(i64, Instant)>,
+}
+
+/// An entry of the queue.
+#[derive(Debug)]
+pub(crate) enum Entry {
+    Batch(Queued),
+    Hole(Hole),
+}
+
+impl Entry {
+    fn first_offset(&self) -> i64 {
+        match self {
+            Self::Batch(queued) => queued.span.first_offset,
+            Self::Hole(hole) => hole.first_offset,
+        }
+    }
+
+    fn end_offset(&self) -> i64 {
+        match self {
+            Self::Batch(queued) => queued.span.end_offset,
+            Self::Hole(hole) => hole.end_offset,
+        }
+    }
+
+    fn epoch(&self) -> LeaderEpoch {
+        match self {
+            Self::Batch(queued) => queued.batch.header.partition_leader_epoch,
+            Self::Hole(hole) => hole.epoch,
+        }
+    }
+
+    fn size_bytes(&self) -> usize {
+        match self {
+            Self::Batch(queued) => queued.span.size_bytes,
+            Self::Hole(_) => 0,
+        }
+    }
+}
+
+/// Whether the queue moves on.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Flow {
+    Free,
+    /// The partition cannot append since this time.
+    Stalled(Instant),
+    /// The queue was dropped to free its memory. The partition is not fetched until its appends go on.
+    Dropped,
+}
+
+/// The offsets and bytes of an acknowledgement.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Acknowledged {
+    /// Offsets of holes.
+    pub(crate) filled: u64,
+    /// Offsets of batches.
+    pub(crate) records: u64,
+    pub(crate) bytes: u64,
+    pub(crate) batches: u64,
+}
+
+/// The queue of a partition. The memory of its batches is bounded by `limits.memory`.
+#[derive(Debug)]
+pub(crate) struct Queue {
+    entries: VecDeque<Entry>,
+    bytes: usize,
+    /// The highest value of `bytes` since the queue was last empty.
+    peak_bytes: usize,
+    /// Batches that were sent and have no response. They count for the metrics and for the memory.
+    in_flight: VecDeque<Queued>,
+    flow: Flow,
+    /// The next offset to fetch.
+    reading: Reading,
+    /// The source's epoch of the batch before the append machine's cursor.
+    cursor_epoch: LeaderEpoch,
+    /// Transactions whose first records an interrupted stop left out. Their other records are left out too.
+    left_out: Vec<Hidden>,
+    /// The next batch continues an older copy, so its timestamp tells how far the copy is behind.
+    continues_copy: bool,
+}
+
+impl Queue {
+    /// An empty queue. `cursor_epoch` is the source's epoch of the last batch before it.
+    pub(super) fn new(cursor_epoch: LeaderEpoch) -> Self {
+        Self {
+            entries: VecDeque::new(),
+            bytes: 0,
+            peak_bytes: 0,
+            in_flight: VecDeque::new(),
+            flow: Flow::Free,
+            reading: Reading::at(0, LeaderEpoch::NONE),
+            cursor_epoch,
+            left_out: Vec::new(),
+            continues_copy: false,
+        }
+    }
+
+    pub(crate) fn reading(&self) -> &Reading {
+        &self.reading
+    }
+
+    pub(crate) fn reading_mut(&mut self) -> &mut Reading {
+        &mut self.reading
+    }
+
+    pub(crate) fn cursor_epoch(&self) -> LeaderEpoch {
+        self.cursor_epoch
+    }
+
+    pub(crate) fn left_out_mut(&mut self) -> &mut [Hidden] {
+        &mut self.left_out
+    }
+
+    /// True once, for the first batch behind an older copy.
+    pub(crate) fn take_continues_copy(&mut self) -> bool {
+        std::mem::take(&mut self.continues_copy)
+    }
+
+    /// Both logs have the same records. If the source's leader does not know their epoch, the next fetch names no epoch.
+    pub(super) fn agreed(&mut self, source_epoch: LeaderEpoch, left_out: Vec<Hidden>) {
+        self.cursor_epoch = match self.reading.has_unknown_epoch() {
+            true => LeaderEpoch::NONE,
+            false => source_epoch,
+        };
+        self.left_out = left_out;
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.entries.is_empty()
+    }
+
+    pub(crate) fn is_idle(&self) -> bool {
+        self.is_empty() && self.flow == Flow::Free
+    }
+
+    pub(crate) fn len(&self) -> usize {
+        self.entries.len()
+    }
+
+    /// The size of the queued batches, without those in flight.
+    pub(crate) fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    /// True from a long queue until its last batch. The ends of thousands of queues would strain a broker too.
+    pub(crate) fn is_backlog(&self) -> bool {
+        self.peak_bytes > BACKLOG_BYTES
+    }
+
+    pub(crate) fn front(&self) -> Option<&Entry> {
+        self.entries.front()
+    }
+
+    /// The batches in front of the next hole.
+    pub(crate) fn batches(&self) -> impl Iterator<Item = &RawBatch> {
+        self.entries.iter().map_while(|next| match next {
+            Entry::Batch(queued) => Some(&queued.batch),
+            Entry::Hole(_) => None,
+        })
+    }
+
+    /// The first entry, if it is a batch.
+    pub(crate) fn next_span(&self) -> Option<Span> {
+        match self.entries.front() {
+            Some(Entry::Batch(queued)) => Some(queued.span),
+            Some(Entry::Hole(_)) | None => None,
+        }
+    }
+
+    /// The first entry, if it is a hole.
+    pub(crate) fn next_hole(&self) -> Option<Hole> {
+        match self.entries.front() {
+            Some(Entry::Hole(hole)) => Some(*hole),
+            Some(Entry::Batch(_)) | None => None,
+        }
+    }
+
+    /// True if the second entry is a hole.
+    pub(crate) fn hole_follows(&self) -> bool {
+        matches!(self.entries.get(1), Some(Entry::Hole(_)))
+    }
+
+    /// True if the queue was dropped to free its memory, and the appends do not go on yet.
+    pub(crate) fn was_dropped(&self) -> bool {
+        self.flow == Flow::Dropped
+    }
+
+    // ---- input
+
+    pub(crate) fn push(&mut self, queued: Queued) {
+        if self.is_empty() {
+            self.peak_bytes = 0;
+        }
+        self.push_entry(Entry::Batch(queued));
+        self.peak_bytes = self.peak_bytes.max(self.bytes);
+    }
+
+    /// Adds a hole from the next offset to fetch up to `end_offset`. Adjacent holes become one, but a hole that `is_filling` must not grow,
+    /// because the machine already knows its width.
+    pub(super) fn push_hole(&mut self, end_offset: i64, epoch: LeaderEpoch, is_filling: bool) {
+        let first_offset = self.reading.offset;
+        if end_offset <= first_offset {
+            return;
+        }
+        let open = self.entries.len() > usize::from(is_filling);
+        if let Some(Entry::Hole(last)) = self.entries.back_mut().filter(|_| open) {
+            last.end_offset = end_offset;
+            last.epoch = epoch;
+            self.reading = Reading::at(end_offset, epoch);
+            return;
+        }
+        self.push_entry(Entry::Hole(Hole {
+            first_offset,
+            end_offset,
+            epoch,
+            begun: None,
+        }));
+    }
+
+    fn push_entry(&mut self, next: Entry) {
+        self.reading = Reading::at(next.end_offset(), next.epoch());
+        self.bytes = self.bytes.saturating_add(next.size_bytes());
+        self.entries.push_back(next);
+    }
+
+    // ---- output
+
+    fn pop(&mut self) -> Option<Entry> {
+        let next = self.entries.pop_front()?;
+        self.bytes = self.bytes.saturating_sub(next.size_bytes());
+        Some(next)
+    }
+
+    /// Puts a joined batch in the place of the first `count` batches.
+    pub(crate) fn join(&mut self, count: usize, joined: Queued) {
+        for _ in 0..count {
+            self.pop();
+        }
+        self.bytes = self.bytes.saturating_add(joined.span.size_bytes);
+        self.entries.push_front(Entry::Batch(joined));
+    }
+
+    /// Moves the first batch to the batches in flight.
+    pub(crate) fn send(&mut self) {
+        self.flow = Flow::Free;
+        if let Some(Entry::Batch(queued)) = self.pop() {
+            self.cursor_epoch = queued.batch.header.partition_leader_epoch;
+            self.in_flight.push_back(queued);
+        }
+    }
+
+    /// Notes that the filling of the first hole has begun.
+    pub(crate) fn begin_hole(&mut self, now: Instant) {
+        if let Some(Entry::Hole(hole)) = self.entries.front_mut() {
+            hole.begun.get_or_insert((hole.first_offset, now));
+        }
+    }
+
+    /// Frees the batches and fillers below `end_offset`, which are acknowledged, and counts them.
+    pub(super) fn acknowledge(&mut self, end_offset: i64) -> Acknowledged {
+        if self.flow == Flow::Dropped {
+            self.flow = Flow::Free;
+        }
+        let mut counted = Acknowledged {
+            filled: self.trim_hole(end_offset),
+            ..Acknowledged::default()
+        };
+        while self
+            .in_flight
+            .front()
+            .is_some_and(|sent| sent.span.end_offset <= end_offset)
+        {
+            let Some(Queued { span, .. }) = self.in_flight.pop_front() else {
+                break;
+            };
+            let offsets = span.end_offset.saturating_sub(span.first_offset);
+            let offsets = u64::try_from(offsets).unwrap_or(0);
+            let bytes = u64::try_from(span.size_bytes).unwrap_or(0);
+            counted.records = counted.records.saturating_add(offsets);
+            counted.bytes = counted.bytes.saturating_add(bytes);
+            let batches = u64::from(span.batches);
+            counted.batches = counted.batches.saturating_add(batches);
+        }
+        counted
+    }
+
+    /// Removes the offsets below `end_offset` from the hole in front, because they are filled. Returns their number.
+    fn trim_hole(&mut self, end_offset: i64) -> u64 {
+        let Some(Entry::Hole(hole)) = self.entries.front_mut() else {
+            return 0;
+        };
+        let end_offset = end_offset.min(hole.end_offset);
+        let filled = end_offset.saturating_sub(hole.first_offset);
+        if filled <= 0 {
+            return 0;
+        }
+        hole.first_offset = end_offset;
+        if hole.first_offset == hole.end_offset {
+            self.cursor_epoch = hole.epoch;
+            self.pop();
+        }
+        self.flow = Flow::Free;
+        u64::try_from(filled).unwrap_or(0)
+    }
+
+    // ---- fetching again
+
+    /// The append machine is ready at `cursor`. The queue stays if it continues there. Returns the number of offsets that were filled.
+    pub(super) fn position(&mut self, cursor: i64, continues_copy: bool) -> u64 {
+        self.continues_copy |= continues_copy;
+        self.in_flight.clear();
+        if self.flow == Flow::Dropped {
+            self.flow = Flow::Free;
+        }
+        while self
+            .entries
+            .front()
+            .is_some_and(|next| next.end_offset() <= cursor)
+        {
+            self.pop();
+        }
+        let filled = self.trim_hole(cursor);
+        let next = self.entries.front();
+        if next.is_none_or(|next| next.first_offset() != cursor) {
+            self.clear(Some(cursor), false);
+        }
+        filled
+    }
+
+    /// Drops all entries to free their memory, but keeps a hole that `is_filling`. The batches are fetched again from the machine's cursor, or
+    /// from the end of the hole.
+    pub(super) fn clear(&mut self, cursor: Option<i64>, is_filling: bool) {
+        self.keep(usize::from(is_filling), cursor);
+    }
+
+    fn keep(&mut self, entries: usize, cursor: Option<i64>) {
+        self.entries.truncate(entries);
+        self.bytes = 0;
+        self.flow = Flow::Free;
+        if let Some(hole) = self.entries.front() {
+            self.reading = Reading::at(hole.end_offset(), hole.epoch());
+        } else if let Some(cursor) = cursor {
+            self.reading = Reading::at(cursor, self.cursor_epoch);
+        }
+    }
+
+    /// Frees the memory of a queue that stands still for too long. If `comes_first`, something in front of the batches has to be done before
+    /// they can be appended, and they are not fetched until then. A hole in front stays: it takes no memory, and it still has to be filled.
+    pub(super) fn check_stall(
+        &mut self,
+        is_stalled: bool,
+        comes_first: bool,
+        cursor: Option<i64>,
+        now: Instant,
+    ) {
+        let since = match self.flow {
+            Flow::Dropped if self.bytes == 0 => return,
+            _ if !is_stalled || self.entries.is_empty() => {
+                self.flow = Flow::Free;
+                return;
+            }
+            Flow::Stalled(since) => since,
+            Flow::Free | Flow::Dropped => now,
+        };
+        self.flow = Flow::Stalled(since);
+        if now.saturating_duration_since(since) > STALL {
+            self.keep(usize::from(self.next_hole().is_some()), cursor);
+            if comes_first {
+                self.flow = Flow::Dropped;
+            }
+        }
+    }
+}

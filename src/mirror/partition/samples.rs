@@ -1,0 +1,95 @@
+//! The results of the background verification of one partition. Must not compare records.
+
+use std::ops::Range;
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use crate::domain::partition::Logs;
+use crate::domain::records::verification::Verified;
+use crate::domain::status::VerifiedStatus;
+use crate::domain::types::TopicId;
+
+/// The pause after a failed second read of offsets that differed. Other partitions have their turn meanwhile.
+const READ_AGAIN: Duration = Duration::from_secs(10);
+
+#[derive(Debug, Default)]
+pub(crate) struct Samples {
+    /// The destination topic that was compared.
+    topic_id: TopicId,
+    verified: Verified,
+    /// When the last comparison began.
+    begun_at: Option<Instant>,
+    is_running: bool,
+    /// Offsets that differed. They are compared once more before the partition is FAILED, and again after a recover.
+    differed: Option<Range<i64>>,
+    not_before: Option<Instant>,
+    /// When offsets were last found equal.
+    equal_at: Option<Instant>,
+}
+
+impl Samples {
+    pub(crate) fn may_begin(&self, now: Instant) -> bool {
+        !self.is_running && self.not_before <= Some(now)
+    }
+
+    pub(crate) fn begun_at(&self) -> Option<Instant> {
+        self.begun_at
+    }
+
+    pub(crate) fn differed(&self) -> Option<Range<i64>> {
+        self.differed.clone()
+    }
+
+    pub(crate) fn next(&self, log: &Range<i64>) -> Range<i64> {
+        self.verified.next_sample(log)
+    }
+
+    pub(crate) fn begin(&mut self, topic_id: TopicId, now: Instant) {
+        if self.topic_id != topic_id {
+            *self = Self {
+                topic_id,
+                ..Self::default()
+            };
+        }
+        (self.begun_at, self.is_running) = (Some(now), true);
+    }
+
+    /// A difference stays until a read has confirmed or disproved it. True if these offsets had differed before.
+    pub(crate) fn end(&mut self, is_read: bool) -> bool {
+        self.is_running = false;
+        let had_differed = self.differed.is_some();
+        if is_read {
+            self.differed = None;
+        } else if had_differed {
+            self.not_before = Some(Instant::now() + READ_AGAIN);
+        }
+        had_differed
+    }
+
+    /// Returns the end of the newest sample.
+    pub(crate) fn found_equal(&mut self, offsets: Range<i64>, bytes: u64) -> Option<i64> {
+        self.verified.add(offsets, bytes);
+        self.equal_at = Some(Instant::now());
+        self.verified.end_offset()
+    }
+
+    pub(crate) fn found_different(&mut self, offsets: Range<i64>) {
+        self.differed = Some(offsets);
+    }
+
+    /// The last comparison, if it was about this destination topic.
+    pub(crate) fn status(
+        &self,
+        topic_id: TopicId,
+        logs: &Logs,
+        now: Instant,
+    ) -> Option<VerifiedStatus> {
+        let (offset, at) = (self.verified.end_offset()?, self.equal_at?);
+        (self.topic_id == topic_id).then(|| VerifiedStatus {
+            offset,
+            share: logs.common().map_or(0, |log| self.verified.share(&log)),
+            seconds: now.saturating_duration_since(at).as_secs_f64(),
+        })
+    }
+}

@@ -1,0 +1,72 @@
+//! The records that a stop leaves at the source, and the WARN that counts them. Must not decide to leave them.
+
+use tracing::warn;
+
+use crate::domain::partition::Shortfall;
+use crate::domain::types::TopicPartition;
+
+/// The value of a count in the log that truemirror does not know.
+pub(crate) const UNKNOWN: &str = "unknown";
+
+/// The records that a stop leaves at the source.
+#[derive(Debug)]
+pub(super) struct LeftBehind {
+    cause: Shortfall,
+    /// The source's high watermark, if the source has named it during the stop.
+    source_end: Option<i64>,
+    /// The end of the copy in the last WARN.
+    warned_end: Option<i64>,
+}
+
+impl LeftBehind {
+    pub(super) fn new(cause: Shortfall) -> Self {
+        Self {
+            cause,
+            source_end: None,
+            warned_end: None,
+        }
+    }
+
+    pub(super) fn set_source_end(&mut self, high_watermark: i64) {
+        self.source_end = Some(high_watermark);
+    }
+
+    /// Warns if the source has or may have records that the copy lacks. The destination's log ends at `end`. Call it before each fence: the
+    /// next owner cannot tell a fence from a copied offset. It warns again if an election has shortened the copy since.
+    pub(super) fn warn(
+        &mut self,
+        mirror: &str,
+        name: &TopicPartition,
+        end: i64,
+        last_known: Option<i64>,
+    ) {
+        if self.warned_end.is_some_and(|warned| warned <= end) {
+            return;
+        }
+        self.warned_end = Some(end);
+        let missing = match self.source_end {
+            Some(source_end) if source_end <= end => return,
+            Some(source_end) => source_end.saturating_sub(end).to_string(),
+            None => UNKNOWN.to_owned(),
+        };
+        let (message, reason) = match &self.cause {
+            Shortfall::SourceGone => (
+                "stopping while the source does not answer; the copy may lack the last records",
+                None,
+            ),
+            Shortfall::NeverMirroring => (
+                "stopping before the partition was MIRRORING; the copy may lack records of the source",
+                None,
+            ),
+            Shortfall::Undecided => (
+                "stopping without the records from the last stable offset on; truemirror could not read them at the source",
+                None,
+            ),
+            Shortfall::Other(reason) => ("stopping without the last records", Some(reason)),
+        };
+        warn!(
+            %mirror, topic = %name.topic, partition = name.partition, mirrored_end_offset = end, missing_offsets = %missing,
+            source_high_watermark = self.source_end.or(last_known), reason, "{message}"
+        );
+    }
+}

@@ -1,0 +1,91 @@
+//! The source broker from which a partition is fetched. Must not fetch.
+
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use crate::domain::types::{BrokerId, LeaderEpoch};
+use crate::mirror::keys::FetcherKey;
+
+/// The source's leader of a partition, as fetches see it.
+#[derive(Debug)]
+pub(crate) struct SourceLeader {
+    /// `None` while a cluster has no leader for the partition.
+    fetcher: Option<FetcherKey>,
+    epoch: LeaderEpoch,
+    /// Since when a new leader has not confirmed that it has the copied records.
+    unconfirmed_since: Option<Instant>,
+    /// The partition is left out of the fetches for a moment.
+    is_delayed: bool,
+    /// The last response to a fetch of the partition, or to a request of its stop.
+    responded_at: Instant,
+}
+
+impl SourceLeader {
+    pub(super) fn new() -> Self {
+        Self {
+            fetcher: None,
+            epoch: LeaderEpoch::NONE,
+            unconfirmed_since: None,
+            is_delayed: false,
+            responded_at: Instant::now(),
+        }
+    }
+
+    pub(crate) fn fetcher(&self) -> Option<FetcherKey> {
+        self.fetcher
+    }
+
+    pub(crate) fn broker(&self) -> Option<BrokerId> {
+        self.fetcher.map(|fetcher| fetcher.source)
+    }
+
+    pub(crate) fn epoch(&self) -> LeaderEpoch {
+        self.epoch
+    }
+
+    pub(crate) fn unconfirmed_since(&self) -> Option<Instant> {
+        self.unconfirmed_since
+    }
+
+    pub(crate) fn is_delayed(&self) -> bool {
+        self.is_delayed
+    }
+
+    pub(crate) fn responded_at(&self) -> Instant {
+        self.responded_at
+    }
+
+    /// True if the source has not responded for longer than a fetch waits.
+    pub(crate) fn is_silent(&self, now: Instant, long_poll: Duration) -> bool {
+        now.saturating_duration_since(self.responded_at) > long_poll
+    }
+
+    /// Takes the current leader. True if it is new.
+    pub(crate) fn follow(&mut self, leader: Option<(FetcherKey, LeaderEpoch)>) -> bool {
+        let known = std::mem::replace(&mut self.fetcher, leader.map(|(fetcher, _)| fetcher));
+        let Some((_, epoch)) =
+            leader.filter(|(_, epoch)| known != self.fetcher || self.epoch != *epoch)
+        else {
+            return false;
+        };
+        if self.epoch != LeaderEpoch::NONE && self.epoch != epoch {
+            self.unconfirmed_since.get_or_insert_with(Instant::now);
+        }
+        (self.epoch, self.is_delayed) = (epoch, false);
+        true
+    }
+
+    /// The leader of `epoch` has the copied records. True if the partition has waited for this.
+    pub(crate) fn confirm(&mut self, epoch: LeaderEpoch) -> bool {
+        epoch == self.epoch && self.unconfirmed_since.take().is_some()
+    }
+
+    pub(crate) fn set_delayed(&mut self, is_delayed: bool) {
+        self.is_delayed = is_delayed;
+    }
+
+    pub(crate) fn responded(&mut self, now: Instant) {
+        self.responded_at = now;
+    }
+}

@@ -1,0 +1,184 @@
+//! The table of the partitions that this process owns, and their arrival and departure. Must not work on their logs.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use indexmap::IndexMap;
+use rustc_hash::FxBuildHasher;
+use tracing::info;
+
+use super::{Partition, append_config};
+use crate::domain::partition::Event;
+use crate::domain::topics::desired::{TopicEntry, TopicGate};
+use crate::domain::types::TopicPartition;
+use crate::kafka::group::Membership;
+use crate::mirror::context::Context;
+use crate::mirror::effects::Effects;
+use crate::mirror::keys::{PartitionKey, Tag};
+
+#[derive(Debug, Default)]
+pub(crate) struct Partitions {
+    /// In one piece of memory, because each tick and each long poll reads them all.
+    by_key: IndexMap<PartitionKey, Partition, FxBuildHasher>,
+    keys: BTreeMap<TopicPartition, PartitionKey>,
+    next_key: PartitionKey,
+}
+
+impl Partitions {
+    pub(crate) fn len(&self) -> usize {
+        self.by_key.len()
+    }
+
+    pub(crate) fn get(&self, key: PartitionKey) -> Option<&Partition> {
+        self.by_key.get(&key)
+    }
+
+    pub(crate) fn get_mut(&mut self, key: PartitionKey) -> Option<&mut Partition> {
+        self.by_key.get_mut(&key)
+    }
+
+    /// The partition, unless its machine has been replaced.
+    pub(crate) fn current(&mut self, tag: Tag) -> Option<&mut Partition> {
+        self.get_mut(tag.key)
+            .filter(|partition| partition.tag == tag)
+    }
+
+    pub(crate) fn key_of(&self, name: &TopicPartition) -> Option<PartitionKey> {
+        self.keys.get(name).copied()
+    }
+
+    pub(crate) fn keys_of_topic(&self, topic: &Arc<str>) -> impl Iterator<Item = PartitionKey> {
+        let at = |partition| TopicPartition {
+            topic: Arc::clone(topic),
+            partition,
+        };
+        self.keys.range(at(0)..=at(i32::MAX)).map(|(_, key)| *key)
+    }
+
+    pub(crate) fn iter(&self) -> impl Iterator<Item = &Partition> {
+        self.by_key.values()
+    }
+
+    pub(crate) fn iter_mut(&mut self) -> impl Iterator<Item = &mut Partition> {
+        self.by_key.values_mut()
+    }
+
+    /// By topic and index.
+    pub(crate) fn sorted(&self) -> impl Iterator<Item = &Partition> {
+        self.keys.values().filter_map(|key| self.get(*key))
+    }
+
+    pub(crate) fn among(&self, keys: &[PartitionKey]) -> impl Iterator<Item = &Partition> {
+        keys.iter().filter_map(|key| self.get(*key))
+    }
+
+    /// Calls `visit` for the partitions that still exist.
+    pub(crate) fn each(&mut self, keys: &[PartitionKey], mut visit: impl FnMut(&mut Partition)) {
+        for key in keys {
+            if let Some(partition) = self.get_mut(*key) {
+                visit(partition);
+            }
+        }
+    }
+
+    /// Begins all partitions as a new owner does, because another process may have copied, trimmed or stopped them. The new keys drop all
+    /// responses to earlier requests, and all states that are not written yet.
+    pub(crate) fn reset(&mut self) {
+        for key in self.keys.values_mut() {
+            if let Some(old) = self.by_key.swap_remove(key) {
+                *key = self.next_key;
+                self.next_key = self.next_key.saturating_add(1);
+                let (ids, config) = (old.ids(), old.machine.config().clone());
+                let partition = Partition {
+                    up_to_date: old.up_to_date,
+                    progress: old.progress,
+                    ..Partition::new(*key, old.name, ids, config, old.metrics)
+                };
+                self.by_key.insert(*key, partition);
+            }
+        }
+    }
+
+    /// Takes the partitions of the mirror's topics that the group has assigned to this process, and lets the others go.
+    pub(crate) fn assign(&mut self, membership: &Membership, cx: &Context, effects: &mut Effects) {
+        let topics = &cx.topics.topics;
+        let all = topics.iter().flat_map(|(topic, entry)| {
+            (0..entry.partitions).map(|partition| TopicPartition {
+                topic: Arc::clone(topic),
+                partition,
+            })
+        });
+        let assigned: BTreeSet<_> = all
+            .filter(|name| membership.mirror.contains(name))
+            .collect();
+        let gone = self
+            .keys
+            .iter()
+            .filter(|(name, _)| !assigned.contains(name));
+        for key in gone.map(|(_, key)| *key).collect::<Vec<_>>() {
+            match self.get_mut(key) {
+                Some(partition) if membership.revoking.contains(&partition.name) => {
+                    partition.on(Event::Revoked, cx, effects)
+                }
+                _ => drop(self.remove(key, "this process no longer mirrors the partition", cx)),
+            }
+        }
+        // A partition of an excluded topic still belongs to the mirror until it is stopped.
+        let is_ours = |topic: &str| {
+            cx.parts.config.topics.filter.matches(topic) || topics.contains_key(topic)
+        };
+        let revoked = membership.revoking.iter();
+        let released =
+            revoked.filter(|name| is_ours(&name.topic) && !self.keys.contains_key(*name));
+        cx.parts.group.given_up(membership.round, released);
+        for name in assigned {
+            if let Some(entry) = topics.get(&name.topic) {
+                self.take(name, entry, cx, effects);
+            }
+        }
+    }
+
+    fn take(
+        &mut self,
+        name: TopicPartition,
+        entry: &TopicEntry,
+        cx: &Context,
+        effects: &mut Effects,
+    ) {
+        let ids = (entry.source_topic_id, entry.destination_topic_id);
+        let key = *self.keys.entry(name.clone()).or_insert(self.next_key);
+        let partition = self.by_key.entry(key).or_insert_with(|| {
+            self.next_key = self.next_key.saturating_add(1);
+            let (config, metrics) = (
+                append_config(&name, 0, cx),
+                cx.parts.metrics.partition(&cx.name, &name),
+            );
+            Partition::new(key, name, ids, config, metrics)
+        });
+        let is_replaced = partition.destination_topic_id != entry.destination_topic_id;
+        if !matches!(entry.gate, TopicGate::Failed { .. }) {
+            (partition.source_topic_id, partition.destination_topic_id) = ids;
+        }
+        if let TopicGate::Held(hold) = entry.gate {
+            partition.machine.limit_batch_bytes(hold.max_message_bytes);
+        }
+        partition.on(Event::Assigned { is_replaced }, cx, effects);
+    }
+
+    /// Gives a revoked partition to its next owner. `round` is that of the current membership.
+    pub(crate) fn release(&mut self, key: PartitionKey, round: u64, cx: &Context) {
+        if let Some(name) =
+            self.remove(key, "partition released, another process takes it over", cx)
+        {
+            cx.parts.group.given_up(round, [&name]);
+        }
+    }
+
+    fn remove(&mut self, key: PartitionKey, message: &str, cx: &Context) -> Option<TopicPartition> {
+        let name = self.by_key.swap_remove(&key)?.name;
+        self.keys.remove(&name);
+        cx.parts.metrics.remove_partition(&cx.name, &name);
+        info!(mirror = %cx.name, topic = %name.topic, partition = name.partition, "{message}");
+        Some(name)
+    }
+}

@@ -1,0 +1,129 @@
+//! The responses that a mirror waits for, as values. Must not handle them.
+
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::keys::{FetcherKey, LaneKey, MarkerLane, PartitionKey, Tag};
+use super::offsets::NoEnds;
+use crate::coordinator::{Unavailable, WriteResponse};
+use crate::domain::append::{self, EndRead, FillResponse, ProducerEntry};
+use crate::domain::partition::{SourceEnds, Undecided};
+use crate::domain::shard::PartitionWrite;
+use crate::domain::state_topic::values::PartitionValue;
+use crate::domain::status::OpenTransaction;
+use crate::domain::types::{BrokerId, LeaderEpoch, ProducerId, TopicId, TopicPartition};
+use crate::kafka::cluster::Lane;
+use crate::kafka::connect::ConnectError;
+use crate::kafka::connection::Connection;
+use crate::kafka::fetcher::{FetchError, FetchOutcome, Fetcher};
+use crate::kafka::offsets::PartitionError;
+use crate::verify::PartitionReport;
+use crate::verify::alignment::Alignment;
+use crate::wire::error_code::ErrorCode;
+
+/// The end of a request.
+pub(crate) enum Response {
+    Fetched(Box<FetchEnd>),
+    Produced(Produced),
+    Connected(LaneKey, Result<Connection, ConnectError>),
+    /// The round trip of a ping; `None` if the broker did not respond.
+    Pinged(LaneKey, Option<Duration>),
+    /// The sum of the ends of the broker's partitions that no mirror writes.
+    OtherEnds(LaneKey, i64),
+    LogEnds(Vec<(Tag, Option<EndRead>)>),
+    Watermarks(BrokerId, Vec<(Tag, i64)>),
+    Filled(MarkerLane, Vec<(Tag, FillResponse)>),
+    Aligned(FetcherKey, Tag, Alignment),
+    /// The report is missing if the comparison panicked.
+    Verified(Tag, Range<i64>, Option<PartitionReport>),
+    Written(Vec<(PartitionKey, PartitionWrite, WriteResponse)>),
+    StateRead(PartitionKey, Result<Option<PartitionValue>, Unavailable>),
+    StopEnds(Vec<(Tag, Result<SourceEnds, NoEnds>)>),
+    /// The ends of the source's logs, and the high watermarks of the destination's.
+    RestingEnds(Vec<(Tag, SourceEnds)>, Vec<(Tag, i64)>),
+    ProducerExpiration(Option<Duration>),
+    Partitions(Vec<(Tag, PartitionResponse)>),
+}
+
+/// A response that only matters to the append machine for which the request was sent.
+pub(crate) enum PartitionResponse {
+    /// The outer `None` is a failed request.
+    Producer(Option<Option<ProducerEntry>>),
+    /// The producer of the record at `offset`, which another program has written.
+    ForeignWriter {
+        offset: i64,
+        reason: String,
+        producer_id: Option<ProducerId>,
+    },
+    /// The source's log, after the source has refused `offset` as out of range.
+    SourceLog {
+        offset: i64,
+        log: Option<Range<i64>>,
+    },
+    /// The source has no batch at these offsets.
+    Hole(Range<i64>),
+    /// The start of the destination's log.
+    Start(i64),
+    /// The same, and the start of the source's log, which was read later.
+    Starts {
+        destination: i64,
+        source: Option<i64>,
+    },
+    /// The start of the destination's log after DeleteRecords.
+    Trimmed(Result<i64, Option<PartitionError>>),
+    OpenTransaction(OpenTransaction),
+    Undecided(Option<Undecided>),
+}
+
+/// One partition of a Fetch request.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Requested {
+    pub(crate) key: PartitionKey,
+    pub(crate) offset: i64,
+    /// The epoch of the source's leader when the request was sent.
+    pub(crate) epoch: LeaderEpoch,
+}
+
+/// A Fetch request that has ended.
+#[derive(Debug)]
+pub(crate) struct FetchEnd {
+    pub(crate) key: FetcherKey,
+    pub(crate) lane: Lane,
+    pub(crate) fetcher: Fetcher,
+    pub(crate) requested: Vec<Requested>,
+    pub(crate) took: Duration,
+    pub(crate) outcome: Result<FetchOutcome, FetchError>,
+}
+
+/// A Produce request that has ended.
+#[derive(Debug)]
+pub(crate) struct Produced {
+    pub(crate) lane: LaneKey,
+    pub(crate) acks_all: bool,
+    pub(crate) backlog_bytes: usize,
+    pub(crate) took: Duration,
+    pub(crate) outcomes: Vec<(SentBatch, BatchOutcome)>,
+    /// Why there is no response, as a metric's label.
+    pub(crate) lost: Option<&'static str>,
+}
+
+/// A batch in a Produce request.
+#[derive(Clone, Debug)]
+pub(crate) struct SentBatch {
+    pub(crate) key: PartitionKey,
+    pub(crate) round: u64,
+    pub(crate) first_offset: i64,
+    /// Several batches of the source are joined in it.
+    pub(crate) is_joined: bool,
+    pub(crate) partition: TopicPartition,
+    pub(crate) topic_id: TopicId,
+}
+
+/// The outcome of one batch, with the broker's error message.
+#[derive(Clone, Debug)]
+pub(crate) struct BatchOutcome {
+    pub(crate) response: append::Response,
+    pub(crate) code: ErrorCode,
+    pub(crate) message: Option<Arc<str>>,
+}

@@ -1,0 +1,297 @@
+//! The start of a copy: fills the prefix or the gap in front of the source's log, deletes the records that the source has deleted, and
+//! finds records and deletions that are missing. Must not append.
+
+use std::collections::{BTreeMap, HashSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use rustc_hash::FxHashMap;
+use tokio::time::Instant;
+use tracing::{error, info};
+
+use super::context::Context;
+use super::effects::{Effects, Step};
+use super::keys::{PartitionKey, Tag};
+use super::offsets::{read_log, read_offsets};
+use super::ownership::Permit;
+use super::partition::{Partition, Partitions};
+use super::response::{PartitionResponse, Response};
+use crate::domain::partition::{Beginning, Cause, Event, Prefix, Trim};
+use crate::domain::state_topic::state::PartitionState;
+use crate::domain::types::{BrokerId, TopicPartition};
+use crate::kafka::cluster::{Cluster, Lane};
+use crate::kafka::offsets::{OffsetKind, PartitionError, delete_records};
+use crate::wire::error_code::ErrorCode;
+
+/// The pause after a refused DeleteRecords.
+const TRIM_PAUSE: Duration = Duration::from_secs(30);
+
+#[derive(Debug, Default)]
+pub(crate) struct Retention {
+    /// Topics whose first records the destination refuses to delete. The refusal is logged once for each topic.
+    denied: HashSet<Arc<str>>,
+}
+
+/// The order to remove the offsets of a partition below `start`.
+struct Removal {
+    tag: Tag,
+    permit: Permit,
+    partition: TopicPartition,
+    start: i64,
+}
+
+/// Both logs agree up to the machine's cursor, but the source's log may begin above it.
+pub(crate) fn begin(partition: &mut Partition, cx: &Context, effects: &mut Effects) {
+    let Some(cursor) = partition.machine().cursor() else {
+        return;
+    };
+    let name = partition.name();
+    let topic = cx.parts.states.model().topic(&cx.name, &name.topic);
+    let is_added = topic.is_some_and(|topic| topic.has_added(name.partition));
+    let is_new = partition.recorded().is_new() && !is_added;
+    let limit = cx.parts.config.fill.prefix_limit;
+    match partition
+        .state()
+        .beginning(cursor, partition.logs(), is_new)
+    {
+        // A prefix may be gone although the response to its removal was lost.
+        Beginning::Record => partition.on(Event::Prefix(None), cx, effects),
+        Beginning::Gap { end_offset } => {
+            if !partition.bridge_gap(end_offset, cx, effects) {
+                return;
+            }
+        }
+        Beginning::Prefix {
+            offsets,
+            end_offset: start,
+        } if offsets > limit => {
+            let reason = format!(
+                "the source's log starts at offset {start}: truemirror would have to fill {offsets} offsets in front of it, more than \
+                 mirror.fill.prefix_limit allows ({limit}); raise this limit, then run truemirror recover, or exclude the topic",
+            );
+            return partition.fail("prefix", reason, Cause::Permanent, cx, effects);
+        }
+        Beginning::Prefix {
+            offsets,
+            end_offset,
+        } => {
+            if offsets > 0 {
+                info!(
+                    mirror = %cx.name, topic = %name.topic, partition = name.partition, offset = cursor, start = end_offset,
+                    "filling the offsets in front of the source's log"
+                );
+            }
+            let prefix = Prefix {
+                first_offset: cursor,
+                begun_at: Instant::now(),
+                end_offset,
+            };
+            partition.on(Event::Prefix(Some(prefix)), cx, effects);
+        }
+    }
+    effects.step(partition.key(), Step::Copy);
+}
+
+/// Removes the first offsets of partitions at the destination, up to the start of the source's log.
+pub(crate) fn trim(
+    partitions: &mut Partitions,
+    keys: &[PartitionKey],
+    cx: &Context,
+    effects: &mut Effects,
+) {
+    let mut removals: BTreeMap<BrokerId, Vec<Removal>> = BTreeMap::new();
+    partitions.each(keys, |partition| {
+        let is_due = match partition.state().trim() {
+            Trim::Idle => true,
+            Trim::InFlight => false,
+            Trim::Refused { until } => until <= Instant::now(),
+        };
+        let recorded = partition.recorded().value().state;
+        if let Some(broker) = partition.destination().broker().filter(|_| is_due)
+            && let Some(start) = partition.state().wanted_start(partition.logs(), recorded)
+            && cx.ownership.holds(partition.name())
+        {
+            partition.on(Event::Trim(Trim::InFlight), cx, effects);
+            partition.logs_mut().expect_start(start);
+            removals.entry(broker).or_default().push(Removal {
+                tag: partition.tag(),
+                permit: partition.permit(cx),
+                partition: partition.name().clone(),
+                start,
+            });
+        }
+    });
+    for (broker, removals) in removals {
+        let (cluster, timeout) = cx.destination();
+        effects.send(send_removals(cluster, broker, removals, timeout));
+    }
+}
+
+async fn send_removals(
+    cluster: Cluster,
+    broker: BrokerId,
+    removals: Vec<Removal>,
+    timeout: Duration,
+) -> Response {
+    let connection = cluster.broker(broker, Lane::Control).await;
+    let (sent, outdated): (Vec<_>, Vec<_>) = removals
+        .iter()
+        .partition(|one| one.permit.holds(&one.partition));
+    let starts: Vec<_> = sent
+        .iter()
+        .map(|one| (one.partition.clone(), one.start))
+        .collect();
+    let responses = match connection {
+        Ok(connection) if !starts.is_empty() => {
+            delete_records(&connection, &starts, timeout).await.ok()
+        }
+        _ => None,
+    };
+    let mut responses = responses.unwrap_or_default().into_iter();
+    let outcomes = sent.into_iter().chain(outdated).map(|one| {
+        let outcome = responses
+            .next()
+            .map_or(Err(None), |(_, outcome)| outcome.map_err(Some));
+        (one.tag, PartitionResponse::Trimmed(outcome))
+    });
+    Response::Partitions(outcomes.collect())
+}
+
+impl Retention {
+    pub(crate) fn trimmed(
+        &mut self,
+        partition: &mut Partition,
+        outcome: Result<i64, Option<PartitionError>>,
+        cx: &Context,
+        effects: &mut Effects,
+    ) {
+        let topic = &partition.name().topic;
+        let event = match outcome {
+            Ok(start) => {
+                if partition
+                    .state()
+                    .prefix()
+                    .is_some_and(|prefix| start >= prefix.end_offset)
+                {
+                    self.denied.remove(topic);
+                }
+                partition.logs_mut().destination_start = Some(start);
+                Event::Trimmed(start)
+            }
+            Err(Some(PartitionError::Refused {
+                code: code @ (ErrorCode::TOPIC_AUTHORIZATION_FAILED | ErrorCode::POLICY_VIOLATION),
+                ..
+            })) => {
+                if self.denied.insert(Arc::clone(topic)) {
+                    error!(
+                        mirror = %cx.name, %topic, %code,
+                        "the destination refuses DeleteRecords, so the copy starts at a lower offset than the source; grant DELETE \
+                         on the destination topic to truemirror's principal (for POLICY_VIOLATION, add delete to cleanup.policy \
+                         of the topic); truemirror retries by itself"
+                    );
+                }
+                Event::Trim(Trim::Refused {
+                    until: Instant::now() + TRIM_PAUSE,
+                })
+            }
+            // The next tick tries again. By then the leader may have moved, or the high watermark may have risen.
+            Err(_) => Event::Trim(Trim::Idle),
+        };
+        partition.on(event, cx, effects);
+        effects.step(partition.key(), Step::Advance);
+    }
+}
+
+/// Reads the starts of the destination's logs. Retention or another program may have removed records there.
+pub(crate) fn read_starts(partitions: &Partitions, cx: &Context, effects: &mut Effects) {
+    let mut wanted: FxHashMap<BrokerId, Vec<_>> = FxHashMap::default();
+    for partition in partitions.iter().filter(|one| one.is_copied()) {
+        if let Some(broker) = partition.destination().broker() {
+            wanted.entry(broker).or_default().push(partition.target());
+        }
+    }
+    for (broker, wanted) in wanted {
+        let (cluster, timeout) = cx.destination();
+        effects.send(async move {
+            let starts =
+                read_offsets(&cluster, broker, OffsetKind::LogStart, wanted, timeout).await;
+            let starts = starts
+                .into_iter()
+                .map(|(tag, start)| (tag, PartitionResponse::Start(start)));
+            Response::Partitions(starts.collect())
+        });
+    }
+}
+
+/// Takes the start of the destination's log. If it is above the last known start of the source, reads the source's start again.
+pub(crate) fn start_read(
+    partition: &mut Partition,
+    start: i64,
+    cx: &Context,
+    effects: &mut Effects,
+) {
+    if !partition.logs().seems_cut(start) {
+        let source_start = partition.logs().source_start;
+        compare_starts(partition, start, source_start, cx, effects);
+    } else if let Some(broker) = partition.source().broker() {
+        let ((cluster, timeout), (tag, name)) = (cx.source(), partition.target());
+        effects.send_for(tag, async move {
+            let log = read_log(&cluster, broker, name, timeout).await;
+            PartitionResponse::Starts {
+                destination: start,
+                source: log.map(|log| log.start),
+            }
+        });
+    }
+}
+
+/// If the source still has copied records below the destination's `start`, another program has removed them from the copy.
+pub(crate) fn compare_starts(
+    partition: &mut Partition,
+    start: i64,
+    source_start: Option<i64>,
+    cx: &Context,
+    effects: &mut Effects,
+) {
+    // The next read of the starts tries again.
+    if !partition.is_copied() || source_start.is_none() || !cx.ownership.holds(partition.name()) {
+        return;
+    }
+    // Only a fetch may raise the start beyond the copy's: the destination's records are deleted up to it.
+    let logs = partition.logs_mut();
+    logs.source_start = logs.source_start.max(source_start.min(Some(start)));
+    if let Err(missing) = logs.found_start(start) {
+        let cause = Cause::of_difference(missing.diverged_at());
+        partition.fail("diverged", missing.to_string(), cause, cx, effects);
+    }
+}
+
+/// Checks the lag of compacted partitions against the time for which the source keeps deletions.
+pub(crate) fn find_missed_deletions(
+    partitions: &mut Partitions,
+    now: Instant,
+    cx: &Context,
+    effects: &mut Effects,
+) {
+    let compacted = cx
+        .topics
+        .topics
+        .keys()
+        .filter(|topic| cx.topics.tombstones_kept(topic).is_some());
+    let keys: Vec<_> = compacted
+        .flat_map(|topic| partitions.keys_of_topic(topic))
+        .collect();
+    partitions.each(&keys, |partition| {
+        let (name, recorded) = (partition.name(), partition.recorded());
+        let labels = [&*cx.name, &name.topic, &name.partition.to_string()];
+        let gauge = cx.parts.metrics.uncertain.with_label_values(&labels);
+        gauge.set(i64::from(recorded.value().doubts.uncertain_from.is_some()));
+        if recorded.data_loss().uncertain_from.is_none()
+            && partition.shown_state() == PartitionState::Mirroring
+            // Another owner may have kept up.
+            && cx.ownership.holds(name)
+        {
+            partition.check_missed_deletions(partition.lag(now), cx, effects);
+        }
+    });
+}

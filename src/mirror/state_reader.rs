@@ -1,0 +1,82 @@
+//! Reads the desired and the recorded states of the partitions from the state topic. Must not act on them.
+
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use super::context::Context;
+use super::effects::{Effects, Step, Timer};
+use super::partition::Partitions;
+use crate::coordinator::Deletion;
+use crate::domain::partition::{Desired, Event};
+
+/// The minimum pause between two reads.
+const PAUSE: Duration = Duration::from_millis(20);
+
+#[derive(Debug, Default)]
+pub(crate) struct StateReader {
+    has_timer: bool,
+    /// The time of the last read.
+    took: Duration,
+    /// Whether an operator has deleted the mirror.
+    deletion: Deletion,
+}
+
+impl StateReader {
+    pub(crate) fn has_timer(&self) -> bool {
+        self.has_timer
+    }
+
+    /// The state topic has changed. With very many partitions a read takes long, and the pause leaves time for other work.
+    pub(crate) fn schedule(&mut self, effects: &mut Effects) {
+        self.has_timer = true;
+        effects.wake_in(PAUSE.max(self.took * 10), Timer::ReadStates);
+    }
+
+    pub(crate) fn timer_fired(&mut self) {
+        self.has_timer = false;
+    }
+
+    pub(crate) fn read(
+        &mut self,
+        partitions: &mut Partitions,
+        cx: &Context,
+        effects: &mut Effects,
+    ) {
+        let (model, begun) = (cx.parts.states.model(), Instant::now());
+        if !model.is_loaded()
+            || cx.producer_expiration.is_none()
+            || self.deletion.look(model, &cx.name)
+        {
+            return;
+        }
+        let topics = model.topics(&cx.name);
+        let keys: Vec<_> = partitions
+            .sorted()
+            .map(|partition| partition.key())
+            .collect();
+        partitions.each(&keys, |partition| {
+            let found = model.partition(&partition.state_key(cx));
+            let state = found.as_ref().map(|found| found.state).unwrap_or_default();
+            let topic = topics.get(&partition.name().topic);
+            let desired = topic
+                .map(|topic| Desired::of(topic, state))
+                .unwrap_or_default();
+            let mut has_changed = partition.lifecycle().desired() != Some(desired);
+            if has_changed {
+                partition.on(Event::Desired(desired), cx, effects);
+            }
+            let recorded = partition.recorded_mut();
+            if let Some(found) = found
+                && !recorded.is_writing()
+                && found.state_epoch > recorded.value().state_epoch
+            {
+                has_changed = true;
+                recorded.read(found);
+                partition.on(Event::Read, cx, effects);
+            }
+            effects.steps(partition.key(), has_changed.then_some(Step::Reconcile));
+        });
+        self.took = begun.elapsed();
+    }
+}

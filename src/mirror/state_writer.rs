@@ -1,0 +1,138 @@
+//! Sends the queued states of partitions to their coordinator, and repeats failed writes. Must not decide a state.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::sleep;
+use tracing::debug;
+
+use super::context::Context;
+use super::effects::{Effects, Step, Timer};
+use super::keys::PartitionKey;
+use super::partition::{Partition, Partitions};
+use super::response::Response;
+use crate::coordinator::{Unavailable, WriteResponse};
+use crate::domain::partition::Event;
+use crate::domain::shard::PartitionWrite;
+use crate::domain::state_topic::values::PartitionValue;
+
+/// The pause before a failed request is repeated.
+const RETRY_PAUSE: Duration = Duration::from_millis(200);
+
+/// The maximum number of states in one request.
+const WRITES_TOGETHER: usize = 2_000;
+
+#[derive(Debug, Default)]
+pub(crate) struct StateWriter {
+    /// Partitions that may have a queued write.
+    due: BTreeSet<PartitionKey>,
+}
+
+impl StateWriter {
+    pub(crate) fn wake(&mut self, key: PartitionKey) {
+        self.due.insert(key);
+    }
+
+    /// Sends the queued writes. Without the lease they wait on.
+    pub(crate) fn send(
+        &mut self,
+        partitions: &mut Partitions,
+        cx: &Context,
+        effects: &mut Effects,
+    ) {
+        if self.due.is_empty() || !cx.parts.group.lease().may_decide() {
+            return;
+        }
+        // Read before the ownership is checked, so that the coordinator refuses the writes if the partitions move after the check.
+        let generation = cx.parts.group.membership().borrow().generation;
+        let (mut sent, mut writes) = (Vec::new(), Vec::new());
+        self.due.retain(|key| {
+            let partition = partitions.get_mut(*key);
+            let Some(partition) = partition.filter(|one| !one.recorded().is_writing()) else {
+                return false;
+            };
+            let must_wait =
+                writes.len() >= WRITES_TOGETHER || !cx.ownership.holds(partition.name());
+            if !must_wait && let Some(write) = partition.recorded_mut().begin_write() {
+                sent.push((*key, write.clone()));
+                writes.push((partition.state_key(cx), write));
+            }
+            must_wait
+        });
+        if writes.is_empty() {
+            return;
+        }
+        let (states, mirror) = (cx.parts.states.clone(), Arc::clone(&cx.name));
+        effects.send(async move {
+            let responses = states.write_as(Some(generation), &mirror, writes).await;
+            let responses = sent.into_iter().zip(responses);
+            Response::Written(
+                responses
+                    .map(|((key, write), response)| (key, write, response))
+                    .collect(),
+            )
+        });
+    }
+
+    pub(crate) fn written(
+        &mut self,
+        partition: &mut Partition,
+        write: PartitionWrite,
+        response: WriteResponse,
+        cx: &Context,
+        effects: &mut Effects,
+    ) {
+        match response {
+            Ok(Ok(state_epoch)) => {
+                partition.recorded_mut().accepted(&write, state_epoch);
+                self.wake(partition.key());
+                partition.on(Event::Written, cx, effects);
+            }
+            Ok(Err(refusal)) => {
+                debug!(mirror = %cx.name, partition = %partition.name(), %refusal, "state not written, reading it again");
+                partition.recorded_mut().refused(&write);
+                read(partition, None, cx, effects);
+            }
+            Err(unavailable) => {
+                debug!(mirror = %cx.name, partition = %partition.name(), %unavailable, "state not written yet");
+                partition.recorded_mut().postponed(write);
+                effects.wake_in(RETRY_PAUSE, Timer::WriteState(partition.key()));
+            }
+        }
+    }
+
+    /// Takes the state that the coordinator has, after it refused a write.
+    pub(crate) fn state_read(
+        &mut self,
+        partition: &mut Partition,
+        found: Result<Option<PartitionValue>, Unavailable>,
+        cx: &Context,
+        effects: &mut Effects,
+    ) {
+        let Ok(found) = found else {
+            return read(partition, Some(RETRY_PAUSE), cx, effects);
+        };
+        partition.recorded_mut().read(found.unwrap_or_default());
+        self.wake(partition.key());
+        partition.on(Event::Read, cx, effects);
+        effects.step(partition.key(), Step::Reconcile);
+    }
+}
+
+fn read(partition: &Partition, pause: Option<Duration>, cx: &Context, effects: &mut Effects) {
+    let (states, key, name) = (
+        cx.parts.states.clone(),
+        partition.key(),
+        partition.state_key(cx),
+    );
+    effects.send(async move {
+        if let Some(pause) = pause {
+            sleep(pause).await;
+        }
+        let mirror = Arc::clone(&name.mirror);
+        let found = states.read(&mirror, vec![name]).await.pop();
+        let found = found.unwrap_or(Err(Unavailable::NoCoordinator));
+        Response::StateRead(key, found.map(|(state, _)| state))
+    });
+}

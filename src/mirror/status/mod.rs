@@ -1,0 +1,273 @@
+//! Shows a mirror to operators: status, gauges, and a summary in the log every minute. Must not change the work of a partition.
+
+mod open_transactions;
+mod reasons;
+mod resting;
+mod standstill;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::Instant;
+use tracing::info;
+
+pub(super) use self::open_transactions::{OpenTransactions, open_transaction_read};
+pub(super) use self::reasons::Limits;
+use self::reasons::{source_servers, status};
+pub(super) use self::resting::{read_resting_ends, resting_ends_read};
+use super::context::Context;
+use super::partition::{Partition, Partitions, UNKNOWN};
+use crate::domain::state_topic::state::PartitionState;
+use crate::domain::status::{ClusterStatus, MirrorStatus, PartitionStatus, TopicError};
+use crate::domain::topics::desired::TopicGate;
+use crate::kafka::contact::ContactView;
+
+/// The interval of status and gauges. They are half of the work of an idle process. A changed state is shown at the next tick already.
+pub(super) const REPORT_EVERY: Duration = Duration::from_secs(1);
+
+/// The minimum interval of the summary in the log.
+const SUMMARY_EVERY: Duration = Duration::from_secs(60);
+
+/// The health of a cluster, with its configured addresses.
+pub(crate) fn cluster_status(
+    bootstrap_servers: Vec<String>,
+    cluster_id: Option<Arc<str>>,
+    view: ContactView,
+) -> ClusterStatus {
+    ClusterStatus {
+        bootstrap_servers,
+        cluster_id: cluster_id.map(|id| id.to_string()),
+        reachable: view.reachable,
+        last_contact_seconds: view.since_last_answer.map(|since| since.as_secs_f64()),
+        last_error: view.error,
+    }
+}
+
+#[derive(Debug)]
+pub(super) struct Reporter {
+    /// The mirror's part of a gauge that all mirrors of the process share.
+    held_bytes: i64,
+    summary_at: Instant,
+}
+
+/// An idle source responds when the wait of a fetch is over, and a little later under load.
+fn long_poll(cx: &Context) -> Duration {
+    cx.parts.config.fetch.max_wait.saturating_add(REPORT_EVERY)
+}
+
+/// Updates the lag of each partition, and the gauges.
+pub(super) fn measure(partitions: &mut Partitions, now: Instant, cx: &Context) {
+    for partition in partitions.iter_mut() {
+        partition.update_lag(now, long_poll(cx));
+        let metrics = partition.metrics();
+        metrics.lag_seconds.set(partition.lag(now).as_secs_f64());
+        if let Some(records) = partition.lag_records() {
+            metrics.lag_records.set(records);
+        }
+        if let Some(records) = partition.logs().undecided() {
+            metrics.undecided_records.set(records);
+        }
+    }
+    let refused = refused_partitions(cx).map(|status| status.state);
+    let states = partitions.iter().map(Partition::shown_state).chain(refused);
+    cx.parts.metrics.count_partitions(&cx.name, states);
+}
+
+impl Reporter {
+    pub(super) fn new() -> Self {
+        Self {
+            held_bytes: 0,
+            summary_at: Instant::now(),
+        }
+    }
+
+    pub(super) fn report_memory(&mut self, bytes: usize, cx: &Context) {
+        let bytes = i64::try_from(bytes).unwrap_or(i64::MAX);
+        let before = std::mem::replace(&mut self.held_bytes, bytes);
+        cx.parts
+            .metrics
+            .memory_held_bytes
+            .add(bytes.saturating_sub(before));
+    }
+
+    pub(super) fn report(
+        &mut self,
+        partitions: &mut Partitions,
+        limits: &Limits,
+        now: Instant,
+        cx: &Context,
+    ) {
+        standstill::log(partitions, limits, long_poll(cx), now, cx);
+        publish(partitions, limits, now, cx);
+        if now.saturating_duration_since(self.summary_at) < SUMMARY_EVERY {
+            return;
+        }
+        self.summary_at = now;
+        let summary = Summary::of(partitions, now, cx);
+        let lag = summary.lag_records;
+        info!(
+            mirror = %cx.name,
+            topics = cx.topics.topics.len(),
+            source_reachable = summary.source_reachable,
+            mirroring = summary.mirroring,
+            waiting = summary.waiting,
+            aligning = summary.aligning,
+            failed = summary.failed,
+            lag_records = summary.is_lag_known.then_some(lag),
+            lag = (!summary.is_lag_known).then(|| display(UNKNOWN)),
+            lag_records_at_least = (!summary.is_lag_known && lag > 0).then_some(lag),
+            records_mirrored = summary.records_mirrored,
+            "summary"
+        );
+    }
+}
+
+/// True if the published states are outdated. If `all_are_idle`, no partition is read.
+pub(super) fn has_new_states(partitions: &Partitions, all_are_idle: bool, cx: &Context) -> bool {
+    let shown = cx.parts.status.borrow();
+    let owned = shown
+        .partitions
+        .len()
+        .saturating_sub(refused_partitions(cx).count());
+    let mut shown = shown
+        .partitions
+        .iter()
+        .take(owned)
+        .map(|partition| partition.state);
+    match all_are_idle {
+        true => {
+            shown.len() != partitions.len() || shown.any(|state| state != PartitionState::Mirroring)
+        }
+        false => partitions.sorted().map(Partition::shown_state).ne(shown),
+    }
+}
+
+/// The partitions of the source that the destination refuses to create.
+fn refused_partitions(cx: &Context) -> impl Iterator<Item = PartitionStatus> {
+    let topics = cx.topics.topics.iter();
+    let refused = topics.filter_map(|(topic, entry)| Some((topic, entry.refused.as_ref()?)));
+    refused.flat_map(|(topic, refused)| {
+        refused.partitions.clone().map(|index| PartitionStatus {
+            reason: Some(refused.reason.clone()),
+            ..PartitionStatus::new(Arc::clone(topic), index, PartitionState::Failed)
+        })
+    })
+}
+
+pub(super) fn publish(partitions: &Partitions, limits: &Limits, now: Instant, cx: &Context) {
+    let errors = cx
+        .topics
+        .topics
+        .iter()
+        .filter_map(|(topic, entry)| match &entry.gate {
+            TopicGate::Failed { reason, .. } => Some(TopicError {
+                topic: Arc::clone(topic),
+                reason: reason.clone(),
+            }),
+            TopicGate::Unheld | TopicGate::Held(_) => None,
+        });
+    let owned = partitions.sorted().map(|partition| {
+        partition.metrics().set_state(partition.shown_state());
+        status(partition, limits, now, cx)
+    });
+    let contact = cx.parts.source_contact.view();
+    cx.parts.status.send_replace(Arc::new(MirrorStatus {
+        name: cx.name.to_string(),
+        source: cluster_status(source_servers(cx), cx.parts.source.cluster_id(), contact),
+        topic_errors: errors.collect(),
+        partitions: owned.chain(refused_partitions(cx)).collect(),
+        // The caller fills in the other fields.
+        ..MirrorStatus::default()
+    }));
+}
+
+/// The partitions of a mirror in this process, in numbers.
+#[derive(Debug, Default)]
+struct Summary {
+    source_reachable: bool,
+    mirroring: usize,
+    /// Partitions that are MIRRORING, but stand still or get no response from the source.
+    waiting: usize,
+    aligning: usize,
+    failed: usize,
+    /// A minimum, unless the lag is known.
+    lag_records: i64,
+    is_lag_known: bool,
+    records_mirrored: u64,
+}
+
+impl Summary {
+    fn of(partitions: &Partitions, now: Instant, cx: &Context) -> Self {
+        let source_reachable = cx.parts.source_contact.view().reachable;
+        let mut sum = Self {
+            source_reachable,
+            is_lag_known: source_reachable,
+            ..Self::default()
+        };
+        for partition in partitions.iter() {
+            let mirrored = partition.metrics().records_mirrored.get();
+            sum.records_mirrored = sum.records_mirrored.saturating_add(mirrored);
+            let lag = partition.lag_records();
+            // A partition with a backlog waits for its turn, so its silence is normal.
+            let is_silent = lag <= Some(0) && partition.source().is_silent(now, long_poll(cx));
+            let waits = is_silent || !source_reachable || partition.stands_still();
+            match partition.shown_state() {
+                PartitionState::Stopped => continue,
+                PartitionState::Mirroring if waits => sum.waiting += 1,
+                PartitionState::Mirroring => sum.mirroring += 1,
+                PartitionState::LogTruncation => sum.aligning += 1,
+                PartitionState::Failed => sum.failed += 1,
+                _ => {}
+            }
+            sum.is_lag_known &= lag.is_some() && !is_silent;
+            sum.lag_records = sum.lag_records.saturating_add(lag.unwrap_or(0));
+        }
+        sum
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::domain::partition::{Cause, SourceEnds};
+    use crate::mirror::response::Response;
+    use crate::mirror::tests::{Harness, response};
+
+    #[tokio::test(start_paused = true)]
+    async fn the_summary_does_not_call_a_copy_complete_while_the_source_is_silent() {
+        let mut harness = Harness::new();
+        let key = harness.mirroring(10);
+        harness.fetched(key, response(10, 10, Vec::new()));
+        for (silent_for, wanted) in [(0, (1, 0, true)), (5, (0, 1, false))] {
+            harness.pass(Duration::from_secs(silent_for));
+            let sum = Summary::of(
+                &harness.mirror.partitions,
+                Instant::now(),
+                &harness.mirror.cx,
+            );
+            assert_eq!((sum.mirroring, sum.waiting, sum.is_lag_known), wanted);
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_lag_of_a_failed_partition_follows_the_source_and_begins_at_a_difference() {
+        for (cause, lag) in [
+            (Cause::Permanent, 488),
+            (Cause::Diverged { offset: 7 }, 493),
+        ] {
+            let mut harness = Harness::new();
+            let key = harness.mirroring(10);
+            harness.with(key, |partition, cx, effects| {
+                partition.fail("diverged", "broken".to_owned(), cause, cx, effects)
+            });
+            let ends = SourceEnds {
+                last_stable_offset: 500,
+                high_watermark: 500,
+            };
+            let tag = harness.partition(key).tag();
+            harness.handle(Response::RestingEnds(vec![(tag, ends)], vec![(tag, 12)]));
+            let status = harness.status(key);
+            assert_eq!(status.lag_records, Some(lag), "{cause:?}");
+        }
+    }
+}

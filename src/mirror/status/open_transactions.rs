@@ -1,0 +1,174 @@
+//! Names the open transactions of the source that hold partitions back: the producer, and since when. Must not end them.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use crate::domain::partition::{Event, HeldBack, State};
+use crate::domain::state_topic::state::PartitionState;
+use crate::domain::status::OpenTransaction;
+use crate::domain::types::{BrokerId, TopicId, TopicPartition};
+use crate::kafka::cluster::{Cluster, Lane};
+use crate::kafka::offsets::describe_producers;
+use crate::kafka::reader::{ReadOptions, VisibleReader};
+use crate::mirror::context::Context;
+use crate::mirror::effects::Effects;
+use crate::mirror::keys::{PartitionKey, Tag};
+use crate::mirror::offsets::READ_TIMEOUT;
+use crate::mirror::partition::{Partition, Partitions};
+use crate::mirror::response::{PartitionResponse, Response};
+
+/// If the last stable offset stands still for this long with records behind it, truemirror reads the reason at the source.
+const STANDS_STILL: Duration = Duration::from_secs(5);
+
+/// The pause between two such reads.
+const READ_EVERY: Duration = Duration::from_secs(10);
+
+#[derive(Debug, Default)]
+pub(crate) struct OpenTransactions {
+    /// Partitions whose open transaction has a series in the metrics.
+    shown: BTreeSet<TopicPartition>,
+}
+
+/// A partition whose open transaction is read.
+struct Wanted {
+    tag: Tag,
+    partition: TopicPartition,
+    topic_id: TopicId,
+    last_stable_offset: i64,
+}
+
+/// The wait of a copying partition, if it began at this last stable offset.
+fn held_back_at(partition: &Partition, offset: i64) -> Option<HeldBack<Instant>> {
+    match partition.state() {
+        State::Copying { held_back, .. } => held_back
+            .clone()
+            .filter(|held| held.last_stable_offset == offset),
+        _ => None,
+    }
+}
+
+impl OpenTransactions {
+    pub(crate) fn check(
+        &mut self,
+        partitions: &mut Partitions,
+        keys: &[PartitionKey],
+        now: Instant,
+        cx: &Context,
+        effects: &mut Effects,
+    ) {
+        let mut wanted: BTreeMap<BrokerId, Vec<Wanted>> = BTreeMap::new();
+        let shown_before = std::mem::take(&mut self.shown);
+        partitions.each(keys, |partition| {
+            let (logs, name) = (partition.logs(), partition.name());
+            let is_open = partition.shown_state() == PartitionState::Mirroring
+                && matches!(partition.state(), State::Copying { .. })
+                && logs.undecided() > Some(0);
+            let held = logs.source_ends.filter(|_| is_open).map(|ends| {
+                let last_stable_offset = ends.last_stable_offset;
+                let new = HeldBack {
+                    last_stable_offset,
+                    since: now,
+                    asked_at: None,
+                    by: None,
+                };
+                let mut held = held_back_at(partition, last_stable_offset).unwrap_or(new);
+                let still = now.saturating_duration_since(held.since);
+                if held.by.is_some() {
+                    let labels = [&*cx.name, &name.topic, &name.partition.to_string()];
+                    let seconds = cx
+                        .parts
+                        .metrics
+                        .open_transaction_seconds
+                        .with_label_values(&labels);
+                    seconds.set(still.as_secs_f64());
+                    self.shown.insert(name.clone());
+                }
+                let is_due =
+                    still >= STANDS_STILL && held.asked_at.is_none_or(|at| at + READ_EVERY <= now);
+                if let Some(broker) = partition.source().broker().filter(|_| is_due) {
+                    held.asked_at = Some(now);
+                    wanted.entry(broker).or_default().push(Wanted {
+                        tag: partition.tag(),
+                        partition: name.clone(),
+                        topic_id: partition.source_topic_id(),
+                        last_stable_offset,
+                    });
+                }
+                held
+            });
+            partition.on(Event::HeldBack(held), cx, effects);
+        });
+        for name in shown_before.difference(&self.shown) {
+            cx.parts.metrics.no_open_transaction(&cx.name, name);
+        }
+        for (broker, wanted) in wanted {
+            effects.send(read(cx.parts.source.clone(), broker, wanted));
+        }
+    }
+}
+
+pub(crate) fn open_transaction_read(
+    partition: &mut Partition,
+    by: OpenTransaction,
+    cx: &Context,
+    effects: &mut Effects,
+) {
+    if let Some(held) = held_back_at(partition, by.start_offset) {
+        partition.on(
+            Event::HeldBack(Some(HeldBack {
+                by: Some(by),
+                ..held
+            })),
+            cx,
+            effects,
+        );
+    }
+}
+
+/// A source that does not name the transaction, or refuses to, gets the request again later.
+async fn read(cluster: Cluster, broker: BrokerId, wanted: Vec<Wanted>) -> Response {
+    let partitions: Vec<_> = wanted.iter().map(|one| one.partition.clone()).collect();
+    let producers = match cluster.broker(broker, Lane::Control).await {
+        Ok(connection) => describe_producers(&connection, &partitions, READ_TIMEOUT)
+            .await
+            .ok(),
+        Err(_) => None,
+    };
+    let mut responses = Vec::new();
+    for (one, (_, producers)) in wanted.into_iter().zip(producers.unwrap_or_default()) {
+        let (tag, start_offset) = (one.tag, one.last_stable_offset);
+        let mut producers = producers.unwrap_or_default().into_iter();
+        if let Some(holder) =
+            producers.find(|producer| producer.current_txn_start_offset == start_offset)
+        {
+            let found = OpenTransaction {
+                producer_id: holder.producer_id,
+                producer_epoch: holder.producer_epoch,
+                start_offset,
+                started_at_ms: first_timestamp(&cluster, one).await.filter(|ms| *ms >= 0),
+                last_write_at_ms: Some(holder.last_timestamp).filter(|ms| *ms >= 0),
+            };
+            responses.push((tag, PartitionResponse::OpenTransaction(found)));
+        }
+    }
+    Response::Partitions(responses)
+}
+
+/// The time of the transaction's first record.
+async fn first_timestamp(cluster: &Cluster, one: Wanted) -> Option<i64> {
+    let offsets = one.last_stable_offset..one.last_stable_offset.saturating_add(1);
+    let options = ReadOptions {
+        patience: READ_TIMEOUT,
+        ..ReadOptions::new(Lane::Compare, false)
+    };
+    let mut reader = VisibleReader::new(
+        cluster.clone(),
+        one.partition,
+        one.topic_id,
+        offsets,
+        options,
+    );
+    Some(reader.next().await.ok()??.records.first()?.timestamp)
+}

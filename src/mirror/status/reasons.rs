@@ -1,0 +1,252 @@
+//! The status of one partition, with the reason why it waits. Must not change the partition.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::{Duration, UNIX_EPOCH};
+
+use tokio::time::Instant;
+
+use crate::domain::append::ResumeCause;
+use crate::domain::failback::history::behind_stop;
+use crate::domain::partition::{Failure, State};
+use crate::domain::state_topic::state::PartitionState;
+use crate::domain::status::PartitionStatus;
+use crate::domain::topics::read_only::LIFTING;
+use crate::mirror::context::Context;
+use crate::mirror::keys::LaneKey;
+use crate::mirror::partition::Partition;
+use crate::wire::error_code::ErrorCode;
+
+/// From this width on, the progress of a hole is shown, because filling takes a while.
+const WIDE: i64 = 10_000;
+
+/// A shorter lag needs no word about the back-off.
+const EXPLAINED_LAG: Duration = Duration::from_secs(60);
+
+/// The limits that slow the mirror down now.
+#[derive(Debug, Default)]
+pub(crate) struct Limits {
+    /// The reason of a lag, if `max_bytes_per_second` holds requests back.
+    pub(crate) rate: Option<String>,
+    pub(crate) backing_off: BTreeSet<LaneKey>,
+}
+
+pub(super) fn source_servers(cx: &Context) -> Vec<String> {
+    cx.parts
+        .config
+        .source
+        .bootstrap_servers
+        .iter()
+        .map(ToString::to_string)
+        .collect()
+}
+
+pub(super) fn status(
+    partition: &Partition,
+    limits: &Limits,
+    now: Instant,
+    cx: &Context,
+) -> PartitionStatus {
+    let (name, logs, state) = (partition.name(), partition.logs(), partition.state());
+    let retry_at = state.failure().and_then(Failure::retry_at);
+    let acknowledged = partition.machine().acknowledged_end();
+    PartitionStatus {
+        reason: waits_for(partition, now, cx).or_else(|| {
+            let remark = remark(partition, limits, now, cx);
+            let blocker = partition.stands_still().then(|| blocker(partition, cx));
+            blocker
+                .into_iter()
+                .chain(remark)
+                .reduce(|first, second| format!("{first}; {second}"))
+        }),
+        retry_attempt: partition.lifecycle().attempts(),
+        next_retry_seconds: retry_at.map(|at| at.saturating_duration_since(now).as_secs_f64()),
+        permanent: match state {
+            State::Failed(failure) => failure.is_permanent(),
+            _ => *state == State::Resting && partition.recorded().value().has_failed_for_good(),
+        },
+        source_log_start_offset: logs.source_start,
+        source_last_stable_offset: logs.source_ends.map(|ends| ends.last_stable_offset),
+        source_high_watermark: logs.source_ends.map(|ends| ends.high_watermark),
+        destination_log_end_offset: logs
+            .destination_high_watermark
+            .map(|replicated| replicated.max(acknowledged)),
+        destination_high_watermark: logs.destination_high_watermark,
+        lag_records: partition.lag_records(),
+        undecided_records: logs.undecided(),
+        open_transaction: state.held_back_by().cloned(),
+        verified: partition
+            .samples()
+            .status(partition.destination_topic_id(), logs, now),
+        records_mirrored: partition.metrics().records_mirrored.get(),
+        lag_seconds: Some(partition.lag(now).as_secs_f64()),
+        ..PartitionStatus::new(
+            Arc::clone(&name.topic),
+            name.partition,
+            partition.shown_state(),
+        )
+    }
+}
+
+/// Why the partition is FAILED, or waits.
+fn waits_for(partition: &Partition, now: Instant, cx: &Context) -> Option<String> {
+    let failure = partition
+        .state()
+        .failure()
+        .map(|failure| failure.reason.clone());
+    failure
+        .or_else(|| filling(partition, now))
+        .or_else(|| match partition.shown_state() {
+            PartitionState::Unknown => Some(
+                "waits for the state topic: truemirror is loading it or cannot read it".to_owned(),
+            ),
+            PartitionState::Stopping if partition.is_only_denied() => Some(LIFTING.to_owned()),
+            PartitionState::EpochFencing => Some(
+                "waits for the new leader at the source to confirm that it has the copied records"
+                    .to_owned(),
+            ),
+            PartitionState::Failed => partition
+                .recorded()
+                .value()
+                .error_message
+                .as_deref()
+                .map(str::to_owned),
+            _ => {
+                let incomparable = partition
+                    .state()
+                    .incomparable()
+                    .map(|why| why.reason.clone());
+                incomparable
+                    .or_else(|| missing_batch(partition))
+                    .or_else(|| open_transaction(partition, cx))
+            }
+        })
+}
+
+/// A loss of the copy, or the cause of a lag.
+fn remark(partition: &Partition, limits: &Limits, now: Instant, cx: &Context) -> Option<String> {
+    let state = partition.state();
+    let back_off = || {
+        let is_behind = partition.is_copied()
+            && !partition.queue().is_empty()
+            && partition.lag(now) > EXPLAINED_LAG;
+        let lane = partition
+            .lane(cx)
+            .filter(|lane| is_behind && limits.backing_off.contains(lane))?;
+        Some(format!(
+            "catches up slowly because destination broker {} answers late; mirror.append.back_off = false copies at full speed",
+            lane.broker
+        ))
+    };
+    let lags = state.has_work() && partition.lag_records() > Some(0);
+    let loss = partition.recorded().value().doubts.words();
+    loss.or_else(|| {
+        partition
+            .source_ends_at()
+            .filter(|_| state.copies())
+            .map(behind_stop)
+    })
+    .or_else(|| {
+        lags.then(|| limits.rate.clone().or_else(back_off))
+            .flatten()
+    })
+}
+
+/// The first thing that stops a record on its way, for a partition that stands still.
+fn blocker(partition: &Partition, cx: &Context) -> String {
+    let (name, machine) = (partition.name(), partition.machine());
+    let Some((broker, _)) = cx.parts.destination.leader(name) else {
+        return "waits for a leader at the destination".to_owned();
+    };
+    if !cx.ownership.holds(name) {
+        return "waits for contact to the group coordinator at the destination".to_owned();
+    }
+    if !partition.recorded().is_settled() {
+        return "waits for the coordinator of the state topic to write its state".to_owned();
+    }
+    if partition.state().works() && !cx.topics.is_held(&name.topic) {
+        return "waits for the held configs of the destination topic".to_owned();
+    }
+    if let (false, ResumeCause::Transient(code)) = (machine.is_positioned(), machine.resume_cause())
+    {
+        let code = ErrorCode(code);
+        return format!(
+            "waits for destination broker {broker}, which answered an append with {code}"
+        );
+    }
+    if !(machine.is_positioned()
+        && partition.is_drained()
+        && partition.queue().is_empty()
+        && partition.is_replicated())
+    {
+        return format!("waits for destination broker {broker} or its followers");
+    }
+    match cx.parts.source.leader(name) {
+        Some((broker, _)) => format!("waits for an answer of source broker {broker}"),
+        None => "waits for a leader at the source".to_owned(),
+    }
+}
+
+/// The source has offsets but returns no batch for them.
+fn missing_batch(partition: &Partition) -> Option<String> {
+    let (ends, reading) = (partition.logs().source_ends?, partition.queue().reading());
+    reading.lacks_batch().then(|| {
+        format!(
+            "waits for the source, which has offsets up to {} but gives no batch from offset {} on; truemirror retries",
+            ends.last_stable_offset.saturating_sub(1),
+            reading.offset
+        )
+    })
+}
+
+/// A transaction holds the partition back. The reason has the command that ends it.
+fn open_transaction(partition: &Partition, cx: &Context) -> Option<String> {
+    let (open, name) = (partition.state().held_back_by()?, partition.name());
+    let since = open.started_at_ms.map_or_else(String::new, |ms| {
+        let at = UNIX_EPOCH + Duration::from_millis(u64::try_from(ms).unwrap_or(0));
+        format!(" since {}", humantime::format_rfc3339_seconds(at))
+    });
+    let (source, offset) = (source_servers(cx).join(","), open.start_offset);
+    Some(format!(
+        "waits for a transaction that producer id {} (epoch {}) has open at the source from offset {offset}{since}; if nobody will \
+         end it, abort it: kafka-transactions.sh --bootstrap-server {source} abort --topic {} --partition {} --start-offset {offset}",
+        open.producer_id, open.producer_epoch, name.topic, name.partition,
+    ))
+}
+
+/// The offsets that the partition is filling, how many are left, and how long they may take.
+fn filling(partition: &Partition, now: Instant) -> Option<String> {
+    let (offsets, first, since, end) = match partition.state().prefix() {
+        Some(prefix) => (
+            "the offsets in front of the source's log",
+            prefix.first_offset,
+            prefix.begun_at,
+            prefix.end_offset,
+        ),
+        None => {
+            let hole = partition.queue().next_hole()?;
+            let (first, since) = hole.begun?;
+            ("offsets without records", first, since, hole.end_offset)
+        }
+    };
+    let reached = partition.machine().acknowledged_end();
+    let (done, left, last) = (
+        reached.saturating_sub(first),
+        end.saturating_sub(reached),
+        end.saturating_sub(1),
+    );
+    (end.saturating_sub(first) >= WIDE).then(|| {
+        let forecast =
+            forecast(now.saturating_duration_since(since), done, left).unwrap_or_default();
+        format!("filling {offsets}, {first} to {last}: {left} left{forecast}")
+    })
+}
+
+/// How long the rest will take at the speed so far.
+fn forecast(spent: Duration, done: i64, left: i64) -> Option<String> {
+    let done = u32::try_from(done).ok().filter(|done| *done > 0)?;
+    let left = f64::from(u32::try_from(left).unwrap_or(u32::MAX));
+    let seconds = (spent.as_secs_f64() / f64::from(done) * left).ceil();
+    let time = Duration::try_from_secs_f64(seconds).unwrap_or_default();
+    Some(format!(", about {}", humantime::format_duration(time)))
+}

@@ -1,0 +1,92 @@
+//! Reads the ends of both logs of FAILED and PAUSED partitions. No fetch tells their lag. Must not change a state.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use futures::future::join_all;
+
+use crate::domain::partition::SourceEnds;
+use crate::domain::state_topic::state::PartitionState;
+use crate::kafka::offsets::OffsetKind;
+use crate::mirror::context::Context;
+use crate::mirror::effects::{Effects, Timer};
+use crate::mirror::keys::Tag;
+use crate::mirror::offsets::{read_offsets, read_source_ends};
+use crate::mirror::partition::Partitions;
+use crate::mirror::response::Response;
+
+/// The pause between two reads, and the time limit of each.
+const READ_EVERY: Duration = Duration::from_secs(2);
+
+pub(crate) fn read_resting_ends(partitions: &mut Partitions, cx: &Context, effects: &mut Effects) {
+    let (mut at_source, mut at_destination) =
+        (BTreeMap::<_, Vec<_>>::new(), BTreeMap::<_, Vec<_>>::new());
+    let resting = partitions.iter_mut().filter(|one| !one.state().has_work());
+    for partition in resting.filter(|one| {
+        matches!(
+            one.shown_state(),
+            PartitionState::Failed | PartitionState::Paused
+        )
+    }) {
+        if !partition.has_same_topics(cx) {
+            partition.logs_mut().source_ends = None;
+            continue;
+        }
+        if let Some((broker, _)) = cx.parts.source.leader(partition.name()) {
+            at_source
+                .entry(broker)
+                .or_default()
+                .push(partition.target());
+        }
+        if let Some(broker) = partition.destination().broker() {
+            at_destination
+                .entry(broker)
+                .or_default()
+                .push(partition.target());
+        }
+    }
+    let (source, destination) = (cx.parts.source.clone(), cx.parts.destination.clone());
+    effects.send(async move {
+        let at_source = at_source
+            .into_iter()
+            .map(|(broker, wanted)| read_source_ends(&source, broker, wanted, READ_EVERY));
+        let at_destination = at_destination.into_iter().map(|(broker, wanted)| {
+            let read = read_offsets(
+                &destination,
+                broker,
+                OffsetKind::HighWatermark,
+                wanted,
+                READ_EVERY,
+            );
+            tokio::time::timeout(READ_EVERY, read)
+        });
+        let (source, destination) = futures::join!(join_all(at_source), join_all(at_destination));
+        let source = source
+            .into_iter()
+            .flatten()
+            .filter_map(|(tag, ends)| Some((tag, ends.ok()?)));
+        Response::RestingEnds(
+            source.collect(),
+            destination.into_iter().flatten().flatten().collect(),
+        )
+    });
+}
+
+pub(crate) fn resting_ends_read(
+    partitions: &mut Partitions,
+    source: &[(Tag, SourceEnds)],
+    destination: &[(Tag, i64)],
+    effects: &mut Effects,
+) {
+    effects.wake_in(READ_EVERY, Timer::RestingEnds);
+    for (tag, ends) in source {
+        if let Some(partition) = partitions.current(*tag) {
+            partition.logs_mut().source_ends = Some(*ends);
+        }
+    }
+    for (tag, high_watermark) in destination {
+        if let Some(partition) = partitions.current(*tag) {
+            partition.logs_mut().destination_high_watermark = Some(*high_watermark);
+        }
+    }
+}

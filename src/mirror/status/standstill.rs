@@ -1,0 +1,66 @@
+//! Names the partitions that stand still in the log. Must not change a partition's work.
+
+use std::time::Duration;
+
+use tokio::time::Instant;
+use tracing::{info, warn};
+
+use super::reasons::{Limits, status};
+use crate::domain::partition::{Motion, State};
+use crate::mirror::context::Context;
+use crate::mirror::partition::{Partition, Partitions};
+
+/// The maximum number of partitions that the log names at the same time. A dead broker halts thousands.
+const NAMED_AT_ONCE: usize = 20;
+
+/// True unless the copy is known to be complete, or the partition rests. A FAILED partition has its own line in the log.
+fn waits(partition: &Partition, now: Instant, long_poll: Duration) -> bool {
+    match partition.state() {
+        State::Resting | State::Failed(_) => false,
+        state @ State::Copying { .. } => {
+            partition.logs().lag() != Some(0)
+                || state.held_back_by().is_some()
+                || partition.source().is_silent(now, long_poll)
+        }
+        State::Unknown
+        | State::Aligning { .. }
+        | State::Draining { .. }
+        | State::Stopping { .. } => true,
+    }
+}
+
+pub(super) fn log(
+    partitions: &mut Partitions,
+    limits: &Limits,
+    long_poll: Duration,
+    now: Instant,
+    cx: &Context,
+) {
+    let (mut still, mut going) = (0_usize, 0_usize);
+    for partition in partitions.iter_mut() {
+        match partition.update_progress(now, waits(partition, now, long_poll)) {
+            Some(Motion::StandsStill { since }) => {
+                still += 1;
+                if still <= NAMED_AT_ONCE {
+                    let status = status(partition, limits, now, cx);
+                    warn!(
+                        mirror = %cx.name, topic = %status.topic, partition = status.partition, state = %status.state,
+                        offset = status.destination_high_watermark, lag_records = status.known_lag(),
+                        seconds = now.saturating_duration_since(since).as_secs(), reason = status.reason,
+                        "partition stands still; truemirror keeps trying"
+                    );
+                }
+            }
+            Some(Motion::GoesOn) if going < NAMED_AT_ONCE => {
+                going += 1;
+                let (name, state) = (partition.name(), partition.shown_state());
+                info!(mirror = %cx.name, topic = %name.topic, partition = name.partition, %state, "partition no longer stands still");
+            }
+            Some(Motion::GoesOn) | None => {}
+        }
+    }
+    if still > NAMED_AT_ONCE {
+        let partitions = still - NAMED_AT_ONCE;
+        warn!(mirror = %cx.name, partitions, "more partitions stand still; truemirror describe shows the reason of each");
+    }
+}

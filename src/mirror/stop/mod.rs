@@ -1,0 +1,141 @@
+//! The way of a partition to STOPPED: collects the facts for `domain::partition`, and reads where the source's log ends. Must not decide
+//! when a partition is stopped.
+
+mod source_liveness;
+mod undecided;
+
+use std::collections::BTreeMap;
+
+use tokio::time::Instant;
+
+pub(super) use self::undecided::{read_undecided, undecided_read};
+use super::context::Context;
+use super::effects::Effects;
+use super::keys::Tag;
+use super::offsets::NoEnds;
+use super::partition::{Partition, Partitions};
+use crate::domain::partition::{Cause, Event, Shortfall, SourceEnds, Stop, StopInputs};
+use crate::domain::state_topic::state::PartitionState;
+use crate::domain::topics::desired::{TopicIdentity, sight};
+use crate::domain::types::{BrokerId, TopicPartition};
+
+/// The requests for the ends of the source's logs that are not sent yet, by leader.
+#[derive(Debug, Default)]
+pub(super) struct Stops {
+    wanted: BTreeMap<Option<BrokerId>, Vec<(Tag, TopicPartition)>>,
+}
+
+impl Stops {
+    pub(super) fn read_source_ends(&mut self, partition: &Partition, cx: &Context) {
+        let leader = cx
+            .parts
+            .source
+            .leader(partition.name())
+            .map(|(broker, _)| broker);
+        self.wanted
+            .entry(leader)
+            .or_default()
+            .push(partition.target());
+    }
+
+    pub(super) fn send(&mut self, cx: &Context, effects: &mut Effects) {
+        for (leader, wanted) in std::mem::take(&mut self.wanted) {
+            effects.send(source_liveness::read_ends(leader, wanted, cx));
+        }
+    }
+}
+
+/// The facts for the next step of a stop. A partition that `is_in_backlog` waits for its turn, not for the source.
+pub(super) fn inputs(
+    partition: &Partition,
+    is_in_backlog: bool,
+    cx: &Context,
+) -> StopInputs<Instant> {
+    let (now, machine, name) = (Instant::now(), partition.machine(), partition.name());
+    let found = cx.parts.destination.leaders().topic_id(&name.topic);
+    let can_append = machine.cursor().is_some() || partition.state().incomparable().is_some();
+    StopInputs {
+        now,
+        copied: machine.acknowledged_end(),
+        cursor: machine.cursor(),
+        is_positioned: machine.is_positioned(),
+        is_silent: partition.is_drained(),
+        lacks_records: can_append
+            && partition.queue().is_empty()
+            && partition.is_drained()
+            && !is_in_backlog,
+        source_is_silent: partition
+            .source()
+            .is_silent(now, cx.parts.config.fetch.max_wait)
+            || source_liveness::is_dead(cx),
+        high_watermark: partition.logs().destination_high_watermark,
+        may_decide: cx.ownership.holds(name),
+        is_same_topic: sight(partition.destination_topic_id(), Some(found), 0)
+            == TopicIdentity::Same,
+        may_write: partition.recorded().is_settled_at(PartitionState::Stopping)
+            && !partition
+                .lifecycle()
+                .desired()
+                .is_some_and(|desired| desired.stop_waits),
+    }
+}
+
+pub(super) fn source_ends_read(
+    partitions: &mut Partitions,
+    responses: Vec<(Tag, Result<SourceEnds, NoEnds>)>,
+    cx: &Context,
+    effects: &mut Effects,
+) {
+    if responses.iter().any(|(_, ends)| ends.is_ok()) {
+        cx.parts.source_contact.answered();
+    }
+    for (tag, ends) in responses {
+        if let Some(partition) = partitions.get_mut(tag.key) {
+            take_source_ends(partition, tag, ends, cx, effects);
+        }
+    }
+}
+
+/// Takes the ends of the source's log, or goes on without them.
+fn take_source_ends(
+    partition: &mut Partition,
+    tag: Tag,
+    ends: Result<SourceEnds, NoEnds>,
+    cx: &Context,
+    effects: &mut Effects,
+) {
+    if let Ok(ends) = ends {
+        partition.count_left_behind(ends.high_watermark);
+    }
+    if partition.tag() != tag || !partition.state().stop().is_some_and(Stop::copies) {
+        return;
+    }
+    let event = match (ends, partition.source_ends_at()) {
+        (Ok(ends), Some(offset)) if ends.high_watermark > offset => {
+            let reason = "the source has a record where the destination has the control record of an earlier stop";
+            Event::Error {
+                kind: "diverged",
+                reason: reason.to_owned(),
+                cause: Cause::Diverged { offset },
+            }
+        }
+        (Ok(ends), _) => {
+            partition.source_mut().responded(Instant::now());
+            Event::SourceEnds(ends)
+        }
+        // The request has timed out while the process stood still, so it says nothing about the source.
+        (Err(_), _) if effects.was_frozen() => {
+            partition.source_mut().responded(Instant::now());
+            Event::SourceSilent
+        }
+        (Err(error), _) if source_liveness::is_gone(partition, error, cx) => {
+            Event::GiveUp(Shortfall::SourceGone)
+        }
+        // The partition may have another leader.
+        (Err(_), _) => {
+            cx.parts.source.request_refresh();
+            Event::SourceSilent
+        }
+    };
+    partition.on(event, cx, effects);
+}

@@ -1,0 +1,106 @@
+//! Finds out during a stop whether the source is dead. Must not set the time limits: `domain::failover::source_liveness` has them.
+
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::{Either, select};
+
+use crate::domain::failover::source_liveness::{Silence, is_known_dead};
+use crate::domain::types::{BrokerId, TopicPartition};
+use crate::kafka::cluster::{Cluster, Lane};
+use crate::kafka::connect::ConnectError;
+use crate::kafka::contact::Contact;
+use crate::mirror::context::Context;
+use crate::mirror::keys::Tag;
+use crate::mirror::offsets::{NoEnds, read_source_ends};
+use crate::mirror::partition::Partition;
+use crate::mirror::response::Response;
+
+/// The time limit of a request for the ends of the source's logs. The request is repeated.
+const TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The time since any broker of the source responded, or since the mirror began.
+fn silent_for(cx: &Context) -> Duration {
+    let since = cx.parts.source_contact.view().since_last_answer;
+    since.unwrap_or_else(|| cx.started_at.elapsed())
+}
+
+pub(super) fn is_dead(cx: &Context) -> bool {
+    let has_failed = cx.parts.source_contact.view().error.is_some();
+    is_known_dead(
+        has_failed,
+        Some(silent_for(cx)),
+        cx.parts.config.fetch.max_wait,
+    )
+}
+
+/// True if a stop goes on without the source after a request about `partition` has failed.
+pub(super) fn is_gone(partition: &Partition, error: NoEnds, cx: &Context) -> bool {
+    let silence = Silence {
+        refused: error == NoEnds::Refused,
+        partition: partition.source().responded_at().elapsed(),
+        cluster: Some(silent_for(cx)),
+        long_poll: cx.parts.config.fetch.max_wait,
+    };
+    match is_dead(cx) {
+        true => silence.is_still_gone(),
+        false => silence.is_gone(),
+    }
+}
+
+/// Reads the ends of the source's logs. If their leader gives none and the whole source is silent, any broker may show that the source
+/// lives.
+pub(super) fn read_ends(
+    leader: Option<BrokerId>,
+    wanted: Vec<(Tag, TopicPartition)>,
+    cx: &Context,
+) -> impl Future<Output = Response> + use<> {
+    let (cluster, contact) = (
+        cx.parts.source.clone(),
+        Arc::clone(&cx.parts.source_contact),
+    );
+    let is_silent = silent_for(cx) > cx.parts.config.fetch.max_wait;
+    async move {
+        let any_broker = async {
+            match is_silent {
+                true => connect_to_any(&cluster, &contact).await,
+                false => NoEnds::Silent,
+            }
+        };
+        let Some(leader) = leader else {
+            let error = any_broker.await;
+            return Response::StopEnds(
+                wanted
+                    .into_iter()
+                    .map(|(tag, _)| (tag, Err(error)))
+                    .collect(),
+            );
+        };
+        let ends = read_source_ends(&cluster, leader, wanted, TIMEOUT);
+        Response::StopEnds(match select(pin!(ends), pin!(any_broker)).await {
+            Either::Left((ends, any_broker)) => {
+                if ends.iter().all(|(_, ends)| ends.is_err()) {
+                    any_broker.await;
+                }
+                ends
+            }
+            Either::Right((_, ends)) => ends.await,
+        })
+    }
+}
+
+/// Tells `contact` if any broker accepts a new connection. An older connection may hang although its broker is back.
+async fn connect_to_any(cluster: &Cluster, contact: &Contact) -> NoEnds {
+    match tokio::time::timeout(TIMEOUT, cluster.any(Lane::Probe)).await {
+        Ok(Ok(connection)) => {
+            contact.answered();
+            connection.close();
+            NoEnds::Silent
+        }
+        Ok(Err(ConnectError::Nobody {
+            last: Some(last), ..
+        })) if matches!(*last, ConnectError::Tcp { .. }) => NoEnds::Refused,
+        Ok(Err(_)) | Err(_) => NoEnds::Silent,
+    }
+}

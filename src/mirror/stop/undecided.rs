@@ -1,0 +1,88 @@
+//! Reads the undecided records of the source, which are behind its last stable offset, when a partition is stopped. Other producers may
+//! have finished records between the records of an open transaction. Must not run before all decided records are copied.
+//!
+//! A stop does not wait for transactions. An open transaction counts as aborted, so that the destination has nothing undecided.
+
+use std::ops::Range;
+
+use futures::FutureExt;
+use tracing::warn;
+
+use super::source_liveness::is_dead;
+use crate::domain::failover::source_liveness::RECORDS;
+use crate::domain::partition::{Event, Shortfall, Stop, Transactions, Undecided};
+use crate::kafka::cluster::Lane;
+use crate::kafka::reader::{ReadOptions, VisibleReader};
+use crate::mirror::context::Context;
+use crate::mirror::effects::Effects;
+use crate::mirror::offsets::READ_TIMEOUT;
+use crate::mirror::partition::{Partition, UNKNOWN};
+use crate::mirror::response::PartitionResponse;
+
+/// Reads the transactions from the last stable offset to the high watermark.
+pub(crate) fn read_undecided(
+    partition: &Partition,
+    range: Range<i64>,
+    cx: &Context,
+    effects: &mut Effects,
+) {
+    let options = ReadOptions {
+        patience: READ_TIMEOUT,
+        ..ReadOptions::new(Lane::Compare, false)
+    };
+    let ((tag, name), end_offset) = (partition.target(), range.end);
+    let mut reader = VisibleReader::new(
+        cx.parts.source.clone(),
+        name,
+        partition.source_topic_id(),
+        range,
+        options,
+    );
+    let read = async move {
+        let mut transactions = Transactions::default();
+        while let Some(batch) = reader.next().await.ok()? {
+            if batch.transactional {
+                transactions.see(
+                    batch.producer_id,
+                    batch.base_offset,
+                    batch.end_offset,
+                    batch.aborts,
+                );
+            }
+        }
+        Some(Undecided {
+            end_offset,
+            hidden: transactions.end(),
+        })
+    };
+    effects.send_for(tag, read.map(PartitionResponse::Undecided));
+}
+
+/// `found` is missing if the source did not respond.
+pub(crate) fn undecided_read(
+    partition: &mut Partition,
+    found: Option<Undecided>,
+    cx: &Context,
+    effects: &mut Effects,
+) {
+    let Some(Stop::AskUndecided { since, .. }) = partition.state().stop() else {
+        return;
+    };
+    let event = match found {
+        None if !is_dead(cx) && since.elapsed() < RECORDS => Event::SourceSilent,
+        None => Event::GiveUp(Shortfall::Undecided),
+        Some(found) => {
+            let (name, open) = (partition.name(), found.open());
+            if !open.is_empty() {
+                warn!(
+                    mirror = %cx.name, topic = %name.topic, partition = name.partition, producer_ids = ?open,
+                    from_offset = partition.machine().acknowledged_end(), to_offset = found.end_offset.saturating_sub(1),
+                    mirrored_end_offset = found.end_offset, missing_offsets = %UNKNOWN,
+                    "stopping while transactions are open at the source; truemirror treats them as aborted and does not copy their records"
+                );
+            }
+            Event::Undecided(found)
+        }
+    };
+    partition.on(event, cx, effects);
+}

@@ -1,0 +1,257 @@
+//! Responses of the source: errors, replaced logs, holes and backlogs.
+
+#![cfg(test)]
+
+use super::*;
+use crate::domain::partition::write_state;
+
+/// A response of a source whose log was replaced from `end` on.
+fn replaced_from(end: i64) -> FetchOutcome {
+    let mut outcome = response(end, end, Vec::new());
+    outcome.partitions[0].diverging = Some((LeaderEpoch(1), end));
+    outcome
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_leader_that_does_not_know_an_epoch_has_not_lost_its_records() {
+    let mut harness = Harness::new();
+    let key = harness.mirroring(10);
+    harness.fetched(key, replaced_from(10));
+    assert!(harness.partition(key).state().failure().is_none());
+    assert!(
+        !harness.partition(key).machine().is_positioned(),
+        "compared anew"
+    );
+    harness.end_read(key, 10);
+    harness.agree(key, 10);
+    let partition = harness.partition(key);
+    assert_eq!(
+        partition.queue().reading().epoch,
+        LeaderEpoch::NONE,
+        "not asked with it again"
+    );
+    assert!(harness.is_fetching(key));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_new_leader_is_not_asked_for_the_epoch_of_records_that_were_removed() {
+    let mut harness = Harness::new();
+    let key = harness.mirroring(10);
+    harness.lead(Side::Source, 1, 2);
+    harness.mirror.follow_source_leaders();
+    let offset = harness.partition(key).queue().reading().offset;
+    harness.respond(
+        key,
+        PartitionResponse::SourceLog {
+            offset,
+            log: Some(20..30),
+        },
+    );
+    let reading = &harness.partition(key).queue().reading();
+    assert_eq!((reading.offset, reading.epoch), (20, LeaderEpoch::NONE));
+    assert!(!harness.partition(key).may_append());
+    harness.fetched(key, response(30, 30, Vec::new()));
+    assert!(harness.partition(key).may_append(), "the gap can be filled");
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_a_broker_that_has_the_partition_shows_that_the_source_is_reachable() {
+    for (code, is_reachable) in [
+        (ErrorCode::NONE, true),
+        (ErrorCode::OFFSET_OUT_OF_RANGE, true),
+        (ErrorCode::UNKNOWN_TOPIC_OR_PARTITION, false),
+    ] {
+        let mut harness = Harness::new();
+        let key = harness.mirroring(10);
+        let contact = Arc::clone(&harness.mirror.cx.parts.source_contact);
+        contact.failed(&std::io::Error::other("connection lost"));
+        let mut outcome = response(10, 10, Vec::new());
+        outcome.partitions[0].error_code = code;
+        harness.fetched(key, outcome);
+        assert_eq!(contact.view().reachable, is_reachable, "{code}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_gap_is_recorded_before_it_is_filled() {
+    let mut harness = Harness::new();
+    let key = harness.mirroring(10);
+    let offset = harness.partition(key).queue().reading().offset;
+    harness.respond(
+        key,
+        PartitionResponse::SourceLog {
+            offset,
+            log: Some(20..30),
+        },
+    );
+    let write = harness.partition(key).recorded_mut().begin_write().unwrap();
+    harness.fill(key);
+    assert!(!harness.partition(key).machine().is_filling());
+    harness.written(key, write, Ok(Ok(1)));
+    harness.fill(key);
+    assert!(harness.partition(key).machine().is_filling());
+}
+
+/// The offsets to fill next: first and end.
+fn hole(harness: &mut Harness, key: PartitionKey) -> Option<(i64, i64)> {
+    let hole = harness.partition(key).queue().next_hole()?;
+    Some((hole.first_offset, hole.end_offset))
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_a_batch_behind_it_proves_a_hole() {
+    let mut harness = Harness::new();
+    let key = harness.mirroring(10);
+    for _ in 0..20 {
+        harness.fetched(key, response(30, 30, Vec::new()));
+        harness.pass(TICK);
+        assert_eq!(hole(&mut harness, key), None);
+        assert!(harness.is_fetching(key), "asked again");
+    }
+    let status = harness.status(key);
+    let reason = status.reason.unwrap();
+    assert!(reason.contains("no batch from offset 10 on"), "{reason}");
+    assert_eq!(status.source_last_stable_offset, Some(30));
+    let behind = Empties::default().batch(20, 30, usize::MAX, 0).unwrap();
+    harness.fetched(key, response(30, 30, vec![behind]));
+    assert_eq!(hole(&mut harness, key), Some((10, 20)));
+    let status = harness.status(key);
+    assert_eq!(status.reason, None);
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_open_transaction_behind_a_hole_is_looked_for() {
+    let mut harness = Harness::new();
+    let key = harness.mirroring(10);
+    for is_open in [false, true] {
+        let end = if is_open { 40 } else { 30 };
+        for _ in 0..3 {
+            harness.fetched(key, response(30, end, Vec::new()));
+            harness.pass(TICK);
+        }
+        assert_eq!(
+            harness.partition(key).queue().reading().is_probed(),
+            is_open
+        );
+    }
+    for (end_offset, found) in [(10, None), (30, Some((10, 30)))] {
+        harness.respond(key, PartitionResponse::Hole(10..end_offset));
+        assert_eq!(hole(&mut harness, key), found);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_source_that_lost_only_what_was_not_copied_yet_is_copied_on() {
+    for by_offset in [false, true] {
+        let mut harness = Harness::new();
+        let key = harness.mirroring(10);
+        harness.queue(key, 50);
+        let respond = |harness: &mut Harness, end| {
+            if by_offset {
+                let offset = harness.partition(key).queue().reading().offset;
+                harness.respond(
+                    key,
+                    PartitionResponse::SourceLog {
+                        offset,
+                        log: Some(0..end),
+                    },
+                );
+            } else {
+                harness.fetched(key, replaced_from(end));
+            }
+            let partition = harness.partition(key);
+            let failure = partition.state().failure();
+            let is_permanent = failure.map(|failure| failure.is_permanent());
+            (partition.queue().reading().offset, is_permanent)
+        };
+        let machine = harness.partition(key).machine().clone();
+        harness.partition(key).machine_mut().leader_moved();
+        assert_eq!(respond(&mut harness, 30), (50, None), "{by_offset}");
+        *harness.partition(key).machine_mut() = machine;
+        assert_eq!(respond(&mut harness, 30), (10, None), "{by_offset}");
+        let (_, failure) = respond(&mut harness, 5);
+        assert_eq!(failure, Some(true), "{by_offset}");
+    }
+}
+
+/// A response with these offsets of a log that ends at 40.
+fn with(first: i64, end: i64) -> FetchOutcome {
+    let batch = Empties::default().batch(first, end, usize::MAX, 0).unwrap();
+    FetchOutcome {
+        record_bytes: batch.bytes.len(),
+        ..response(40, 40, vec![batch])
+    }
+}
+
+/// The source responds to the request for a backlog that begins at offset 20.
+fn end_turn(harness: &mut Harness, key: PartitionKey, outcome: FetchOutcome) {
+    harness.fetch_ended(key, (Lane::Fetch(99), Duration::from_secs(1)), 20, outcome);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_small_backlog_backs_off_and_a_small_response_of_the_long_poll_does_not() {
+    for is_backlog in [false, true] {
+        let mut harness = Harness::new();
+        let key = harness.mirroring(20);
+        match is_backlog {
+            true => end_turn(&mut harness, key, with(20, 40)),
+            false => harness.fetched(key, with(20, 40)),
+        }
+        let (listed, is_empty) = harness.listed(key);
+        assert!(!is_empty);
+        assert_eq!(listed.is_empty(), is_backlog);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_long_queue_is_a_backlog_until_its_last_batch() {
+    let mut harness = Harness::new();
+    let key = harness.mirroring(0);
+    let mut end = 0;
+    while !harness.partition(key).queue().is_backlog() {
+        end += 1_000;
+        harness.queue(key, end);
+    }
+    let queue = harness.partition(key).queue_mut();
+    while !queue.is_empty() {
+        assert!(queue.is_backlog());
+        queue.send();
+    }
+    harness.queue(key, end + 1);
+    assert!(!harness.partition(key).queue().is_backlog());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_stop_ends_the_back_off() {
+    let mut harness = Harness::new();
+    let key = harness.mirroring(20);
+    end_turn(&mut harness, key, with(20, 40));
+    harness.written(key, write_state(PartitionState::Stopping), Ok(Ok(2)));
+    assert_eq!(harness.listed(key).0, [key]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_partition_stays_in_the_backlog_while_it_advances_and_is_behind() {
+    let empty = response(40, 40, Vec::new());
+    for (outcome, stays) in [(with(20, 30), true), (with(20, 40), false), (empty, false)] {
+        let mut harness = Harness::new();
+        let key = harness.mirroring(10);
+        harness.fetched(key, with(10, 20));
+        assert!(harness.is_in_backlog(key) && !harness.is_fetching(key));
+        end_turn(&mut harness, key, outcome);
+        assert_eq!(harness.is_in_backlog(key), stays);
+        assert_eq!(harness.is_fetching(key), !stays, "in the long poll");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn backlogs_leave_memory_for_long_polls() {
+    let mut harness = Harness::new();
+    let key = harness.mirroring(10);
+    let (memory, mut held) = (&mut harness.mirror.memory, Vec::new());
+    while memory.has_room_for_backlog(BrokerId(1), 1 << 20) {
+        held.push(memory.hold(BrokerId(1), 1 << 20));
+    }
+    harness.fetched(key, with(10, 40));
+    assert!(harness.is_fetching(key));
+}

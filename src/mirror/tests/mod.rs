@@ -1,0 +1,478 @@
+//! A mirror without brokers. Tests decide which responses arrive, and when. Must not decide what is right.
+//!
+//! No request of the mirror is ever sent. Time stands still except in [`Harness::pass`], so tests run under a paused clock.
+
+#![cfg(test)]
+
+mod fetch;
+mod ownership;
+mod queue;
+mod retention;
+mod stop;
+
+use std::collections::BTreeMap;
+use std::sync::LazyLock;
+
+use futures::future::BoxFuture;
+use tokio::sync::mpsc;
+use tokio_util::sync::CancellationToken;
+
+use super::keys::{LaneKey, MarkerLane};
+use super::partition::{Partition, Queued};
+use super::response::{FetchEnd, Requested};
+use super::*;
+use crate::config::Config;
+use crate::coordinator::Handle;
+use crate::coordinator::WriteResponse;
+use crate::domain::append::{DRAIN, EndRead, FillResponse};
+use crate::domain::partition::Desired;
+use crate::domain::shard::PartitionWrite;
+use crate::domain::state_topic::state::PartitionState;
+use crate::domain::state_topic::values::PartitionValue;
+use crate::domain::status::PartitionStatus;
+use crate::domain::topics::desired::{Hold, TopicEntry, TopicGate, TopicSet};
+use crate::domain::types::{BrokerId, LeaderEpoch, TopicId, TopicPartition};
+use crate::kafka::cluster::{
+    Cluster, ClusterOptions, Lane, Metadata, PartitionMetadata, TopicMetadata,
+};
+use crate::kafka::connect::{Address, BoxStream, Connect, ConnectError};
+use crate::kafka::contact::Contact;
+use crate::kafka::fetcher::{FetchOutcome, Fetched, Fetcher};
+use crate::kafka::group::GroupHandle;
+use crate::metrics::Metrics;
+use crate::verify::alignment::{Agreed, Alignment};
+use crate::wire::batch::RawBatch;
+use crate::wire::empties::Empties;
+use crate::wire::error_code::ErrorCode;
+
+const CONFIG: &str = r#"
+[destination]
+bootstrap_servers = ["destination:9092"]
+
+[[mirror]]
+name = "m"
+
+[mirror.source]
+bootstrap_servers = ["source:9092"]
+
+[mirror.topics]
+include = ["t"]
+"#;
+
+/// Nobody listens.
+struct Nowhere;
+
+impl Connect for Nowhere {
+    fn connect<'a>(
+        &'a self,
+        _address: &'a Address,
+    ) -> BoxFuture<'a, Result<BoxStream, ConnectError>> {
+        async { Err(ConnectError::Closed) }.boxed()
+    }
+}
+
+/// A response to a fetch of the partition.
+pub(super) fn response(
+    last_stable_offset: i64,
+    high_watermark: i64,
+    batches: Vec<RawBatch>,
+) -> FetchOutcome {
+    let fetched = Fetched {
+        partition: TopicPartition::new("t", 0),
+        error_code: ErrorCode::NONE,
+        high_watermark,
+        last_stable_offset,
+        log_start_offset: 0,
+        diverging: None,
+        aborted: Vec::new(),
+        batches,
+        fault: None,
+    };
+    FetchOutcome {
+        partitions: vec![fetched],
+        record_bytes: 0,
+    }
+}
+
+/// The topic ids of both clusters.
+pub(super) const SOURCE_TOPIC_ID: TopicId = TopicId([1; 16]);
+pub(super) const DESTINATION_TOPIC_ID: TopicId = TopicId([2; 16]);
+
+/// The other ends of a mirror's channels. They must live as long as the mirror.
+pub(super) type Channels = (watch::Sender<Arc<TopicSet>>, mpsc::Receiver<Arc<str>>);
+
+/// A mirror's parts. Its topic `t` is held. Copies are not compared: tests that are not about it have no responses.
+pub(super) fn parts(
+    (source, destination): (Cluster, Cluster),
+    partitions: i32,
+    states: Handle,
+    group: GroupHandle,
+    metrics: Metrics,
+) -> (MirrorParts, Channels) {
+    // Its regular expressions are slow to build, and the model starts many mirrors.
+    static PARSED: LazyLock<Config> = LazyLock::new(|| Config::parse("test", CONFIG).unwrap());
+    let mut config = PARSED.clone();
+    config.verify.enabled = false;
+    let entry = TopicEntry {
+        partitions,
+        source_topic_id: SOURCE_TOPIC_ID,
+        destination_topic_id: DESTINATION_TOPIC_ID,
+        gate: TopicGate::Held(Hold {
+            max_message_bytes: 1 << 20,
+            tombstones_kept: None,
+        }),
+        shared: Vec::new(),
+        refused: None,
+        failed_at: Vec::new(),
+    };
+    let set = TopicSet {
+        topics: BTreeMap::from([("t".into(), entry)]),
+        known: true,
+        ..TopicSet::default()
+    };
+    let (topics, sets) = watch::channel(Arc::new(set));
+    let (hold, holds) = mpsc::channel(8);
+    let parts = MirrorParts {
+        verify: config.verify,
+        config: config.mirrors.remove(0),
+        memory_bytes: Arc::new((64 << 20).into()),
+        request_timeout: Duration::from_secs(10),
+        source,
+        destination,
+        source_contact: Arc::new(Contact::new("m", Side::Source)),
+        topics: sets,
+        hold,
+        status: watch::Sender::default(),
+        metrics,
+        wall_clock_ms: || 1_700_000_000_000,
+        states,
+        group,
+        unfenced_wait: DRAIN,
+        stop: CancellationToken::new(),
+    };
+    (parts, (topics, holds))
+}
+
+/// A mirror of topic `t` with one partition, which broker 1 leads on both sides, each in epoch 1.
+pub(super) struct Harness {
+    pub(super) mirror: Mirror,
+    pub(super) membership: watch::Sender<Arc<Membership>>,
+    _channels: Channels,
+}
+
+impl Harness {
+    pub(super) fn new() -> Self {
+        Self::with_session(Duration::from_secs(3600))
+    }
+
+    /// Without a session there is no right to decide.
+    pub(super) fn with_session(session_timeout: Duration) -> Self {
+        let cluster = |side| {
+            let options = ClusterOptions::new(side, vec!["nowhere:9092".to_owned()]);
+            Cluster::with_connector(options, Arc::new(Nowhere)).unwrap()
+        };
+        let (membership, group) = GroupHandle::alone(session_timeout);
+        let metrics = Metrics::new("0").unwrap();
+        let states = Handle::of_nobody(metrics.clone());
+        let clusters = (cluster(Side::Source), cluster(Side::Destination));
+        let (parts, channels) = parts(clusters, 1, states, group, metrics);
+        parts.source_contact.answered();
+        let mirror = Mirror::new(parts);
+        let mut harness = Self {
+            mirror,
+            membership,
+            _channels: channels,
+        };
+        harness.mirror.cx.producer_expiration = Some(Duration::from_secs(86_400));
+        harness.lead(Side::Source, 1, 1);
+        harness.lead(Side::Destination, 1, 1);
+        harness
+    }
+
+    /// Says who leads the partition on one side.
+    pub(super) fn lead(&mut self, side: Side, broker: i32, epoch: i32) {
+        let partition = PartitionMetadata {
+            leader: Some(BrokerId(broker)),
+            leader_epoch: LeaderEpoch(epoch),
+            replicas: Vec::new(),
+            isr: Vec::new(),
+            error: ErrorCode::NONE,
+        };
+        let topic = TopicMetadata {
+            topic_id: TopicId::default(),
+            is_internal: false,
+            error: ErrorCode::NONE,
+            partitions: BTreeMap::from([(0, partition)]),
+        };
+        let metadata = Metadata {
+            topics: BTreeMap::from([("t".into(), topic)]),
+            ..Metadata::default()
+        };
+        let parts = &self.mirror.cx.parts;
+        match side {
+            Side::Source => parts.source.learn(&metadata),
+            Side::Destination => parts.destination.learn(&metadata),
+        }
+    }
+
+    /// The group gives the partition to this process, and the state topic has `state`, which `previous_state` came before.
+    pub(super) fn own(
+        &mut self,
+        previous_state: PartitionState,
+        state: PartitionState,
+    ) -> PartitionKey {
+        let name = TopicPartition::new("t", 0);
+        self.membership.send_replace(Arc::new(Membership {
+            mirror: [name.clone()].into(),
+            ..Membership::default()
+        }));
+        self.mirror.assign();
+        let key = self.mirror.partitions.key_of(&name).unwrap();
+        self.on(key, Event::Desired(Desired::default()));
+        self.record(key, |value| {
+            (value.state, value.previous_state, value.adopted_below) = (state, previous_state, 0)
+        });
+        key
+    }
+
+    /// A partition that is MIRRORING, at the offset `cursor`.
+    pub(super) fn mirroring(&mut self, cursor: i64) -> PartitionKey {
+        let key = self.own(PartitionState::LogTruncation, PartitionState::Mirroring);
+        self.step(key, Step::Reconcile);
+        self.align(key, cursor);
+        assert_eq!(self.partition(key).shown_state(), PartitionState::Mirroring);
+        key
+    }
+
+    pub(super) fn partition(&mut self, key: PartitionKey) -> &mut Partition {
+        self.mirror.partitions.get_mut(key).unwrap()
+    }
+
+    /// Calls a part for the partition, and takes the steps that follow.
+    pub(super) fn with<T>(
+        &mut self,
+        key: PartitionKey,
+        call: impl FnOnce(&mut Partition, &Context, &mut Effects) -> T,
+    ) -> T {
+        let Mirror {
+            partitions,
+            cx,
+            effects,
+            ..
+        } = &mut self.mirror;
+        let result = call(partitions.get_mut(key).unwrap(), cx, effects);
+        self.mirror.take_steps();
+        result
+    }
+
+    pub(super) fn on(&mut self, key: PartitionKey, event: Event<Instant>) {
+        self.with(key, |partition, cx, effects| {
+            partition.on(event, cx, effects)
+        });
+    }
+
+    pub(super) fn step(&mut self, key: PartitionKey, step: Step) {
+        self.with(key, |_, _, effects| effects.step(key, step));
+    }
+
+    /// Changes the partition's value in the state topic, without a step.
+    pub(super) fn record(&mut self, key: PartitionKey, change: impl FnOnce(&mut PartitionValue)) {
+        let recorded = self.partition(key).recorded_mut();
+        let mut value = recorded.value().clone();
+        change(&mut value);
+        recorded.read(value);
+    }
+
+    /// The coordinator responds to a write.
+    pub(super) fn written(
+        &mut self,
+        key: PartitionKey,
+        write: PartitionWrite,
+        response: WriteResponse,
+    ) {
+        self.mirror
+            .handle(Response::Written(vec![(key, write, response)]));
+    }
+
+    /// A response about the partition arrives. No request follows yet.
+    pub(super) fn respond(&mut self, key: PartitionKey, response: PartitionResponse) {
+        let tag = self.partition(key).tag();
+        self.mirror
+            .handle(Response::Partitions(vec![(tag, response)]));
+    }
+
+    /// The destination's leader responds where its log ends.
+    pub(super) fn end_read(&mut self, key: PartitionKey, end: i64) {
+        let partition = self.partition(key);
+        let (tag, (_, leader_epoch)) = (partition.tag(), partition.destination().leader().unwrap());
+        let read = EndRead {
+            leader_epoch,
+            log_end_offset: end,
+            high_watermark: end,
+        };
+        self.handle(Response::LogEnds(vec![(tag, Some(read))]));
+    }
+
+    /// A machine that has just been started finds that the destination's log ends at `end`, and that both logs agree up to there.
+    pub(super) fn align(&mut self, key: PartitionKey, end: i64) {
+        self.mirror.work();
+        self.end_read(key, end);
+        self.pass_at_once(DRAIN);
+        self.end_read(key, end);
+        self.agree(key, end);
+    }
+
+    /// The destination's log has stood still, and is the source's up to `end`.
+    pub(super) fn agree(&mut self, key: PartitionKey, end: i64) {
+        let partition = self.partition(key);
+        let (tag, pair) = (partition.tag(), partition.source().fetcher().unwrap());
+        self.handle(Response::Partitions(vec![(
+            tag,
+            PartitionResponse::Producer(Some(None)),
+        )]));
+        self.end_read(key, end);
+        let agreed = Agreed {
+            destination_log_end_offset: end,
+            source_ends_at: None,
+            source_epoch: LeaderEpoch(1),
+            source_log_start_offset: 0,
+            destination_log_start_offset: 0,
+            unread: false,
+            left_out: Vec::new(),
+        };
+        self.handle(Response::Aligned(pair, tag, Alignment::Equal(agreed)));
+        assert_eq!(self.partition(key).machine().cursor(), Some(end));
+    }
+
+    /// Begins to fill the next hole. The lanes of a harness never connect, so they do not do it.
+    pub(super) fn fill(&mut self, key: PartitionKey) {
+        self.with(key, append::fill);
+    }
+
+    /// The same, and the destination's log ends in front of the hole.
+    pub(super) fn begin_fill(&mut self, key: PartitionKey) {
+        let hole = self.partition(key).queue().next_hole().unwrap();
+        self.fill(key);
+        self.mirror.work();
+        self.end_read(key, hole.first_offset);
+    }
+
+    /// The source's leader responds to the long poll.
+    pub(super) fn fetched(&mut self, key: PartitionKey, outcome: FetchOutcome) {
+        let offset = self.partition(key).queue().reading().offset;
+        let lane = self.poll(key).0;
+        self.fetch_ended(key, (lane, Duration::ZERO), offset, outcome);
+    }
+
+    pub(super) fn fetch_ended(
+        &mut self,
+        key: PartitionKey,
+        (lane, took): (Lane, Duration),
+        offset: i64,
+        outcome: FetchOutcome,
+    ) {
+        let source = self.partition(key).source();
+        let end = FetchEnd {
+            key: source.fetcher().unwrap(),
+            lane,
+            fetcher: Fetcher::default(),
+            requested: vec![Requested {
+                key,
+                offset,
+                epoch: source.epoch(),
+            }],
+            took,
+            outcome: Ok(outcome),
+        };
+        self.handle(Response::Fetched(Box::new(end)));
+    }
+
+    /// The destination's leader responds to a request of control batches.
+    pub(super) fn filled(&mut self, key: PartitionKey, response: FillResponse) {
+        let partition = self.partition(key);
+        let (tag, broker) = (partition.tag(), partition.destination().broker().unwrap());
+        self.handle(Response::Filled(
+            MarkerLane {
+                broker,
+                is_wide: false,
+            },
+            vec![(tag, response)],
+        ));
+    }
+
+    /// Queues records from the next offset to be fetched up to `end_offset`.
+    pub(super) fn queue(&mut self, key: PartitionKey, end_offset: i64) {
+        let from = self.partition(key).queue().reading().offset;
+        self.queue_batch(
+            key,
+            Empties::default()
+                .batch(from, end_offset, usize::MAX, 0)
+                .unwrap(),
+        );
+        assert_eq!(self.partition(key).queue().reading().offset, end_offset);
+    }
+
+    pub(super) fn queue_batch(&mut self, key: PartitionKey, batch: RawBatch) {
+        let held = self.mirror.memory.hold(BrokerId(1), batch.bytes.len());
+        self.partition(key)
+            .queue_mut()
+            .push(Queued::new(batch, Arc::new(held)));
+    }
+
+    /// Handles one response. All other requests get none.
+    pub(super) fn handle(&mut self, response: Response) {
+        self.mirror.effects.drop_requests();
+        self.mirror.handle(response);
+        self.mirror.work();
+    }
+
+    /// Time goes by, and timers fire in time.
+    pub(super) fn pass(&mut self, time: Duration) {
+        let mut left = time;
+        while !left.is_zero() {
+            let step = left.min(TICK);
+            self.pass_at_once(step);
+            left -= step;
+        }
+    }
+
+    /// Time goes by while the process stands still.
+    pub(super) fn pass_at_once(&mut self, time: Duration) {
+        tokio::time::advance(time).now_or_never();
+        self.mirror.fire_timers();
+        self.mirror.work();
+    }
+
+    fn poll(&mut self, key: PartitionKey) -> (Lane, bool) {
+        let fetcher = self.partition(key).source().fetcher().unwrap();
+        self.mirror.fetchers.poll(fetcher)
+    }
+
+    /// True if the partition's long poll is in flight.
+    pub(super) fn is_fetching(&mut self, key: PartitionKey) -> bool {
+        self.poll(key).1
+    }
+
+    pub(super) fn is_in_backlog(&self, key: PartitionKey) -> bool {
+        self.mirror
+            .fetchers
+            .is_in_backlog(self.mirror.partitions.get(key).unwrap())
+    }
+
+    pub(super) fn lane(&mut self, key: PartitionKey) -> LaneKey {
+        self.with(key, |partition, cx, _| partition.lane(cx).unwrap())
+    }
+
+    /// The partitions of the partition's lane that have no backlog, and whether the lane is empty.
+    pub(super) fn listed(&mut self, key: PartitionKey) -> (Vec<PartitionKey>, bool) {
+        let lane = self.lane(key);
+        self.mirror.appenders.listed(lane)
+    }
+
+    pub(super) fn status(&self, key: PartitionKey) -> PartitionStatus {
+        let Mirror { partitions, cx, .. } = &self.mirror;
+        assert!(partitions.get(key).is_some());
+        status::publish(partitions, &Limits::default(), Instant::now(), cx);
+        cx.parts.status.borrow().partitions[0].clone()
+    }
+}

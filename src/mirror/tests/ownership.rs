@@ -1,0 +1,100 @@
+//! Partitions that leave and return, and the permits of their writes.
+
+#![cfg(test)]
+
+use super::*;
+
+#[tokio::test(start_paused = true)]
+async fn a_permit_ends_with_the_lease_the_machine_and_the_ownership() {
+    let ends: [fn(&mut Harness, PartitionKey); 5] = [
+        // The mirror has not seen the new membership yet.
+        |harness, _| {
+            harness
+                .membership
+                .send_modify(|now| Arc::make_mut(now).gaps += 1)
+        },
+        |harness, _| harness.membership.send_modify(|now| *now = Arc::default()),
+        |harness, _| harness.mirror.cx.parts.group.set_contact(false),
+        |harness, key| harness.on(key, Event::ProducerIdExhausted),
+        |harness, key| harness.step(key, Step::Release),
+    ];
+    for end in ends {
+        let mut harness = Harness::new();
+        let key = harness.mirroring(10);
+        let name = harness.partition(key).name().clone();
+        let permit = harness.with(key, |partition, cx, _| partition.permit(cx));
+        assert!(permit.holds(&name));
+        end(&mut harness, key);
+        assert!(!permit.holds(&name));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_partition_that_comes_back_before_it_has_left_is_mirrored_on() {
+    let mut harness = Harness::new();
+    let key = harness.mirroring(10);
+    let effect = harness.partition(key).machine_mut().fence();
+    harness.step(key, Step::Machine(effect));
+    let name = harness.partition(key).name().clone();
+    harness.membership.send_replace(Arc::new(Membership {
+        revoking: [name.clone()].into(),
+        ..Membership::default()
+    }));
+    harness.mirror.assign();
+    assert!(harness.partition(key).state().leaves());
+    harness.membership.send_replace(Arc::new(Membership {
+        mirror: [name].into(),
+        ..Membership::default()
+    }));
+    harness.mirror.assign();
+    harness.filled(key, FillResponse::Lost);
+    harness.pass(Duration::from_secs(1));
+    assert!(
+        harness.partition(key).lifecycle().desired().is_none(),
+        "looked up anew"
+    );
+    harness.step(key, Step::Reconcile);
+    harness.align(key, 10);
+    assert!(harness.is_fetching(key));
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_a_later_failure_of_the_topic_undoes_a_recover() {
+    // The recover has state epoch 5. It may overtake the owner's write of the new reason.
+    for (failed_at, overtakes, is_undone) in [
+        (4, true, false),
+        (4, false, false),
+        (5, true, true),
+        (5, false, true),
+    ] {
+        let mut harness = Harness::new();
+        let key = harness.own(PartitionState::Mirroring, PartitionState::Failed);
+        harness.record(key, |value| value.retry_attempt = -1);
+        harness.step(key, Step::Reconcile);
+        for entry in Arc::make_mut(&mut harness.mirror.cx.topics)
+            .topics
+            .values_mut()
+        {
+            entry.failed_at = vec![failed_at];
+            entry.gate = TopicGate::Failed {
+                reason: "deleted".to_owned(),
+                permanent: true,
+            };
+        }
+        if overtakes {
+            harness.on(key, Event::Assigned { is_replaced: false });
+            harness.mirror.work();
+        }
+        let recovered = PartitionValue {
+            state: PartitionState::LogTruncation,
+            previous_state: PartitionState::Failed,
+            state_epoch: 5,
+            ..PartitionValue::default()
+        };
+        harness
+            .mirror
+            .handle(Response::StateRead(key, Ok(Some(recovered))));
+        let writes = !harness.partition(key).recorded().is_settled();
+        assert_eq!(writes, is_undone, "{failed_at}, {overtakes}");
+    }
+}

@@ -1,0 +1,68 @@
+//! The start of a copy: its prefix, and records that another program has removed.
+
+#![cfg(test)]
+
+use super::*;
+
+#[tokio::test(start_paused = true)]
+async fn a_comparison_that_finds_the_prefix_removed_ends_it() {
+    let mut harness = Harness::new();
+    let key = harness.own(PartitionState::Unknown, PartitionState::LogTruncation);
+    harness.step(key, Step::Reconcile);
+    harness.align(key, 4);
+    for (destination_start, has_prefix) in [(0, true), (4, false)] {
+        harness
+            .partition(key)
+            .logs_mut()
+            .compared(4, destination_start);
+        harness.step(key, Step::Begin);
+        assert!(harness.partition(key).state().works());
+        assert_eq!(
+            harness.partition(key).state().prefix().is_some(),
+            has_prefix
+        );
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn records_that_others_removed_from_the_copy_are_missed() {
+    for (source_start, read_again, removed_by_us, start, is_missed) in [
+        (0, Some(0), 0, 0, false),
+        (0, Some(0), 0, 5, true),
+        (0, Some(0), 0, 10, true),
+        // Removed there as well.
+        (5, Some(5), 0, 5, false),
+        // The last fetch is older than the removal.
+        (0, Some(5), 0, 5, false),
+        (0, None, 0, 5, false),
+        // A new leader of the source shows what the one before had removed.
+        (3, Some(3), 5, 5, false),
+        (3, Some(3), 5, 6, true),
+    ] {
+        let mut harness = Harness::new();
+        let key = harness.mirroring(10);
+        let partition = harness.partition(key);
+        partition.logs_mut().source_start = Some(source_start);
+        partition.logs_mut().removed_below = Some(removed_by_us);
+        harness.respond(key, PartitionResponse::Start(start));
+        assert!(harness.partition(key).state().failure().is_none());
+        harness.respond(
+            key,
+            PartitionResponse::Starts {
+                destination: start,
+                source: read_again,
+            },
+        );
+        let partition = harness.partition(key);
+        let failure = partition.state().failure();
+        let reason = failure
+            .map(|failure| failure.reason.clone())
+            .unwrap_or_default();
+        assert_eq!(failure.is_some(), is_missed, "{start}: {reason}");
+        if is_missed {
+            let words = format!("starts at offset {start}, the source at {source_start}");
+            assert!(reason.contains(&words), "{reason}");
+            assert!(reason.contains("truemirror recover"), "{reason}");
+        }
+    }
+}

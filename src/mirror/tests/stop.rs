@@ -1,0 +1,308 @@
+//! Stops with a source that is slow, silent or dead, and with responses that never come.
+
+#![cfg(test)]
+
+use super::*;
+use crate::domain::partition::{
+    After, Cause, Goal, SourceEnds, Stop, Trim, Undecided, write_state,
+};
+use crate::domain::shard::Refusal;
+use crate::domain::state_topic::state::DesiredState;
+use crate::mirror::offsets::NoEnds;
+
+const LONG: Duration = Duration::from_secs(30);
+
+impl Harness {
+    /// The source answers, or not, whenever it is asked where its log ends.
+    fn pass_while_source_says(
+        &mut self,
+        time: Duration,
+        key: PartitionKey,
+        end: Result<i64, NoEnds>,
+    ) {
+        let begun = Instant::now();
+        while begun.elapsed() < time {
+            self.pass(TICK);
+            let stop = self.stop(key);
+            if matches!(stop, Stop::CatchUp(last) if last.is_asked()) {
+                self.source_ends(key, end);
+            }
+        }
+    }
+
+    fn source_ends(&mut self, key: PartitionKey, end: Result<i64, NoEnds>) {
+        let ends = end.map(|end| SourceEnds {
+            last_stable_offset: end,
+            high_watermark: end,
+        });
+        let tag = self.partition(key).tag();
+        self.handle(Response::StopEnds(vec![(tag, ends)]));
+    }
+
+    fn stop(&mut self, key: PartitionKey) -> &Stop<Instant> {
+        self.partition(key).state().stop().unwrap()
+    }
+
+    /// The last records are copied up to this offset.
+    fn goal(&mut self, key: PartitionKey) -> Option<i64> {
+        match self.stop(key) {
+            Stop::CatchUp(last) => match &last.goal {
+                Goal::Unknown => None,
+                Goal::Decided(ends) => Some(ends.last_stable_offset),
+                Goal::Undecided(undecided) => Some(undecided.end_offset),
+            },
+            _ => None,
+        }
+    }
+
+    fn is_fencing(&mut self, key: PartitionKey) -> bool {
+        matches!(self.stop(key), Stop::Fence { .. })
+    }
+}
+
+fn stopping(stop: Stop<Instant>) -> State<Instant> {
+    State::Stopping {
+        stop,
+        only_prefix: false,
+        incomparable: None,
+        trim: Trim::Idle,
+    }
+}
+
+/// A partition at offset 10 that is to copy up to offset 50 of the source before it is stopped.
+fn stopped_at_50() -> (Harness, PartitionKey) {
+    let mut harness = Harness::new();
+    let key = harness.mirroring(10);
+    harness.written(key, write_state(PartitionState::Stopping), Ok(Ok(2)));
+    assert_eq!(harness.goal(key), None);
+    harness.source_ends(key, Ok(50));
+    (harness, key)
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_source_that_responds_is_not_dead_because_nothing_is_fetched() {
+    // The queue waits for a slow destination.
+    let (mut harness, key) = stopped_at_50();
+    harness.queue(key, 50);
+    harness.pass_while_source_says(LONG, key, Ok(70));
+    assert_eq!(harness.goal(key), Some(50), "crowded");
+
+    // The destination is choosing a leader.
+    let (mut harness, key) = stopped_at_50();
+    let effect = harness.partition(key).machine_mut().leader_moved();
+    assert_eq!(effect, Effect::ReadEnd);
+    harness.pass_while_source_says(LONG, key, Ok(70));
+    assert_eq!(harness.goal(key), Some(50), "no leader");
+
+    // Everything is fetched, and nothing more will be.
+    let (mut harness, key) = stopped_at_50();
+    harness.queue(key, 50);
+    let undecided = Undecided {
+        end_offset: 50,
+        hidden: Vec::new(),
+    };
+    let goal = Goal::Undecided(undecided);
+    harness
+        .partition(key)
+        .set_state(stopping(Stop::catch_up(goal, Instant::now())));
+    harness.pass_while_source_says(LONG, key, Ok(70));
+    assert_eq!(harness.goal(key), Some(50), "behind an open transaction");
+
+    // The process was frozen.
+    let (mut harness, key) = stopped_at_50();
+    harness.pass_at_once(LONG);
+    harness.source_ends(key, Ok(70));
+    assert_eq!(harness.goal(key), Some(50), "frozen");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_source_that_refuses_connections_holds_up_a_stop_for_less_time_than_a_silent_one() {
+    let seconds = Duration::from_secs;
+    for (fault, waits, gone) in [
+        (NoEnds::Refused, Duration::from_millis(500), seconds(1)),
+        (NoEnds::Silent, seconds(10), seconds(2)),
+    ] {
+        let (mut harness, key) = stopped_at_50();
+        harness.pass_while_source_says(waits, key, Err(fault));
+        assert_eq!(harness.goal(key), Some(50), "{fault:?}");
+        harness.pass_while_source_says(gone, key, Err(fault));
+        assert!(harness.is_fencing(key), "{fault:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_source_that_was_dead_is_asked_once_more_before_a_stop_gives_up_its_records() {
+    // Whether the source has ever answered this process, its silence in seconds, its answer now, and whether the stop gives up.
+    for (has_answered, silent_for, answer, gives_up) in [
+        (false, 0, Ok(50), false),
+        (false, 30, Ok(50), false),
+        (true, 30, Ok(50), false),
+        (false, 0, Err(NoEnds::Refused), false),
+        (false, 2, Err(NoEnds::Refused), true),
+        (true, 2, Err(NoEnds::Refused), true),
+        (true, 2, Err(NoEnds::Silent), false),
+        (true, 30, Err(NoEnds::Silent), true),
+    ] {
+        let mut harness = Harness::new();
+        let key = harness.mirroring(10);
+        if !has_answered {
+            harness.mirror.cx.parts.source_contact = Arc::new(Contact::new("m", Side::Source));
+        }
+        harness.pass(Duration::from_secs(silent_for));
+        let lost = std::io::Error::other("connection lost");
+        harness.mirror.cx.parts.source_contact.failed(&lost);
+        harness.written(key, write_state(PartitionState::Stopping), Ok(Ok(2)));
+        assert!(matches!(harness.stop(key), Stop::CatchUp(last) if last.is_asked()));
+        harness.source_ends(key, answer);
+        let case = format!("{has_answered} {silent_for} {answer:?}");
+        assert_eq!(harness.is_fencing(key), gives_up, "{case}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_request_that_timed_out_while_the_process_was_frozen_does_not_end_the_copy() {
+    let (mut harness, key) = stopped_at_50();
+    harness.pass(Duration::from_secs(1));
+    tokio::time::advance(LONG).await;
+    harness.source_ends(key, Err(NoEnds::Silent));
+    assert_eq!(harness.goal(key), Some(50));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_source_whose_records_do_not_come_is_given_up_at_last() {
+    let (mut harness, key) = stopped_at_50();
+    harness.pass_while_source_says(LONG, key, Ok(70));
+    assert_eq!(harness.goal(key), Some(50));
+    harness.pass_while_source_says(2 * LONG, key, Ok(70));
+    assert!(harness.is_fencing(key));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_response_that_never_comes_to_a_control_batch_holds_up_no_stop_and_no_pause() {
+    use PartitionState as S;
+    for (recorded, state) in [
+        (S::Stopping, stopping(Stop::Drain)),
+        (S::Pausing, State::Resting.draining(After::Pause)),
+        (S::Mirroring, State::Resting.draining(After::Leave)),
+    ] {
+        let mut harness = Harness::new();
+        let key = harness.mirroring(10);
+        let epoch = harness.partition(key).source().epoch();
+        harness.partition(key).push_hole(20, epoch);
+        harness.begin_fill(key);
+        harness.pass_at_once(DRAIN);
+        harness.end_read(key, 10);
+        harness.record(key, |value| value.state = recorded);
+        let partition = harness.partition(key);
+        partition.set_state(state.clone());
+        partition.machine_mut().end_fill();
+        partition.drop_queue();
+        assert!(!partition.is_drained());
+        harness.filled(key, FillResponse::Lost);
+        harness.pass(Duration::from_secs(1));
+        match state {
+            State::Stopping { .. } => assert!(harness.is_fencing(key)),
+            State::Draining {
+                after: After::Pause,
+                ..
+            } => {
+                assert!(!harness.partition(key).recorded().is_settled(), "PAUSED")
+            }
+            _ => assert!(harness.mirror.partitions.get(key).is_none(), "given up"),
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_fence_waits_for_the_right_to_write_it() {
+    for failed in [false, true] {
+        let mut harness = Harness::new();
+        let key = harness.mirroring(10);
+        harness.mirror.cx.parts.group.set_contact(false);
+        if failed {
+            let reason = "refused".to_owned();
+            harness.with(key, |partition, cx, effects| {
+                partition.fail("refused", reason, Cause::Passing, cx, effects)
+            });
+        }
+        harness.partition(key).set_state(stopping(Stop::Drain));
+        harness.pass(LONG);
+        assert_eq!(*harness.stop(key), Stop::Drain);
+        harness.mirror.cx.parts.group.set_contact(true);
+        harness.pass(Duration::from_secs(1));
+        assert!(harness.is_fencing(key));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn no_fence_is_written_to_a_topic_that_an_operator_has_created_under_the_name() {
+    let mut harness = Harness::new();
+    let key = harness.mirroring(10);
+    let destination = &harness.mirror.cx.parts.destination;
+    let mut topics = destination.leaders().topics.clone();
+    topics.get_mut("t").unwrap().topic_id = TopicId([9; 16]);
+    destination.learn(&Metadata {
+        topics,
+        ..Metadata::default()
+    });
+    harness.partition(key).set_state(stopping(Stop::Drain));
+    harness.step(key, Step::Advance);
+    assert_eq!(*harness.stop(key), Stop::End { end: 10 });
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_state_of_a_stop_that_was_refused_is_written_again() {
+    use PartitionState as S;
+    let end = stopping(Stop::End { end: 11 });
+    for (state, wanted, found) in [
+        (State::aligning().copying(), S::Stopping, S::Mirroring),
+        (end, S::Stopped, S::Stopping),
+    ] {
+        let mut harness = Harness::new();
+        let key = harness.mirroring(10);
+        harness.on(
+            key,
+            Event::Desired(Desired {
+                state: DesiredState::Stopped,
+                ..Desired::default()
+            }),
+        );
+        harness.partition(key).set_state(state.clone());
+        let refusal = Refusal::StateEpoch {
+            expected: 3,
+            current: 4,
+        };
+        harness.written(key, write_state(wanted), Ok(Err(refusal)));
+        let recorded = PartitionValue {
+            state: found,
+            state_epoch: 4,
+            ..harness.partition(key).recorded().value().clone()
+        };
+        harness.handle(Response::StateRead(key, Ok(Some(recorded))));
+        assert_eq!(*harness.partition(key).state(), state);
+        assert!(!harness.partition(key).recorded().is_settled(), "{wanted}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_stop_that_another_has_begun_copies_the_last_records_as_well() {
+    use PartitionState as S;
+    for (before, copies) in [
+        (S::Mirroring, true),
+        (S::EpochFencing, true),
+        (S::LogTruncation, false),
+        (S::Paused, false),
+        (S::Failed, false),
+    ] {
+        let mut harness = Harness::new();
+        let key = harness.own(before, S::Stopping);
+        harness.step(key, Step::Reconcile);
+        assert_eq!(harness.is_fencing(key), !copies, "{before}");
+        if copies {
+            harness.align(key, 10);
+            harness.source_ends(key, Ok(50));
+            assert_eq!(harness.goal(key), Some(50));
+            assert!(harness.is_fetching(key));
+        }
+    }
+}
