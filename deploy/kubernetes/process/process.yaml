@@ -34,7 +34,7 @@ spec:
       containers:
         - name: truemirror
           # Build it from the Dockerfile, and name your registry under images in your kustomization.yaml.
-          image: truemirror:0.1.0
+          image: truemirror:0.2.0
           args: [run]
           ports:
             - name: listener
