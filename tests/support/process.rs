@@ -65,6 +65,28 @@ pub fn spawn_logged(program: &str, args: &[String], log: &Path) -> Child {
     spawn(program, args, out.into(), err.into(), &[])
 }
 
+/// Set for a test program that [`this_test`] starts.
+const OWN_PROCESS: &str = "TRUEMIRROR_TEST_OWN_PROCESS";
+
+/// The command that runs the calling test, and no other, in a new process.
+pub fn this_test() -> Command {
+    let mut command = Command::new(std::env::current_exe().unwrap());
+    command.args(["--exact", std::thread::current().name().unwrap()]);
+    command.env(OWN_PROCESS, "yes");
+    command
+}
+
+/// Runs `test` in a process that runs no other test, for a test that measures its process.
+pub async fn in_own_process(test: impl AsyncFnOnce()) {
+    if std::env::var_os(OWN_PROCESS).is_some() {
+        return test().await;
+    }
+    let output = this_test().output().unwrap();
+    let stdout = String::from_utf8_lossy(&output.stdout);
+    let stderr = String::from_utf8_lossy(&output.stderr);
+    assert!(stdout.contains("ok. 1 passed;"), "{stdout}{stderr}");
+}
+
 /// Sends a signal by name ("TERM", "STOP", "CONT") to one process.
 pub fn signal(pid: u32, name: &str) {
     let status = Command::new("kill")

@@ -21,12 +21,14 @@ fn is_full() -> bool {
 /// Prints how long something took. Only `tests/run full` holds it to a limit: there a release build has the machine for itself, while
 /// beside other tests a clock tells how busy the machine is.
 pub fn hold_to(limit: Duration, what: &str, took: Duration) {
-    eprintln!("{what}: {took:?}");
-    let measured = std::env::var_os("TRUEMIRROR_TEST_LIMITS").is_some();
-    assert!(
-        !measured || took < limit,
-        "{what}: {took:?}, limit {limit:?}"
-    );
+    if std::env::var_os("TRUEMIRROR_TEST_LIMITS").is_some() {
+        eprintln!("{what}: {took:?}");
+        assert!(took < limit, "{what}: {took:?}, limit {limit:?}");
+    } else {
+        eprintln!(
+            "{what}: {took:?}; skipped the limit of {limit:?}, which `tests/run full` checks"
+        );
+    }
 }
 
 /// Where the random choices of a test begin: `TRUEMIRROR_SEED`, or anywhere. It is printed, so that they can be made again.

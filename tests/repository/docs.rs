@@ -1,0 +1,456 @@
+//! The documentation: that links lead somewhere, and that commands, keys, metrics and reasons are those of the program. Must not need a
+//! broker, nor the network.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use clap::{Command, CommandFactory, Parser};
+use regex::Regex;
+use truemirror::cli::Cli;
+use truemirror::config::{Config, Security};
+
+/// A reader who is in a hurry reads no more.
+const LONGEST_README: usize = 150;
+
+fn root() -> PathBuf {
+    PathBuf::from(env!("CARGO_MANIFEST_DIR"))
+}
+
+fn read(name: &str) -> String {
+    fs::read_to_string(root().join(name)).unwrap()
+}
+
+/// Files below `dir` whose names end with one of `suffixes`, by their paths from the root.
+fn files(dir: &str, suffixes: &[&str]) -> Vec<String> {
+    let mut found = Vec::new();
+    for entry in fs::read_dir(root().join(dir)).unwrap() {
+        let entry = entry.unwrap();
+        let name = format!("{dir}/{}", entry.file_name().to_str().unwrap());
+        if entry.path().is_dir() {
+            found.extend(files(&name, suffixes));
+        } else if suffixes.iter().any(|suffix| name.ends_with(suffix)) {
+            found.push(name);
+        }
+    }
+    found.sort();
+    found
+}
+
+/// README.md and every page of docs/, by name.
+fn pages() -> BTreeMap<String, String> {
+    let mut names = files("docs", &[".md"]);
+    assert!(names.len() > 10, "{names:?}");
+    names.push("README.md".to_owned());
+    let pages = names.into_iter().map(|name| (name.clone(), read(&name)));
+    pages.collect()
+}
+
+fn report(faults: &[String]) {
+    assert!(faults.is_empty(), "\n{}\n", faults.join("\n"));
+}
+
+/// A page in two parts: the text outside of fenced blocks, and the blocks with their languages.
+fn parted(page: &str) -> (String, Vec<(String, String)>) {
+    let (mut text, mut blocks) = (String::new(), Vec::new());
+    let mut open: Option<(usize, String, String)> = None;
+    for line in page.lines() {
+        let inner = line.trim_start();
+        let indent = line.len() - inner.len();
+        match (&mut open, inner.strip_prefix("```")) {
+            (None, Some(language)) => open = Some((indent, language.to_owned(), String::new())),
+            (None, None) => text.extend([line, "\n"]),
+            (Some(_), Some(_)) => {
+                let (_, language, block) = open.take().unwrap();
+                blocks.push((language, block));
+            }
+            (Some((indent, _, block)), None) => {
+                block.extend([line.get(*indent..).unwrap_or_default(), "\n"]);
+            }
+        }
+    }
+    assert!(open.is_none(), "a block has no end");
+    (text, blocks)
+}
+
+/// What stands between backticks.
+fn code_spans(text: &str) -> Vec<&str> {
+    let lines = text.lines();
+    lines
+        .flat_map(|line| line.split('`').skip(1).step_by(2))
+        .collect()
+}
+
+#[test]
+fn the_readme_is_short_and_leads_to_every_page() {
+    let readme = read("README.md");
+    let lines = readme.lines().count();
+    assert!(lines <= LONGEST_README, "README.md has {lines} lines");
+    for page in files("docs", &[".md"]) {
+        assert!(readme.contains(&format!("]({page})")), "{page}");
+    }
+}
+
+/// The anchors that GitHub gives to the headings of a page.
+fn anchors(page: &str) -> BTreeSet<String> {
+    let (text, _) = parted(page);
+    let mut found: BTreeSet<String> = BTreeSet::new();
+    for line in text.lines().filter(|line| line.starts_with('#')) {
+        let heading = line.trim_start_matches('#').trim().to_lowercase();
+        let kept = heading.chars();
+        let kept = kept.filter(|c| c.is_alphanumeric() || matches!(c, ' ' | '-' | '_'));
+        let anchor: String = kept.map(|c| if c == ' ' { '-' } else { c }).collect();
+        let mut name = anchor.clone();
+        for number in 1.. {
+            if found.insert(name) {
+                break;
+            }
+            name = format!("{anchor}-{number}");
+        }
+    }
+    found
+}
+
+/// Why `target`, as a file in `dir` names it, leads nowhere.
+fn broken(dir: &Path, target: &str, own: &str) -> Option<String> {
+    if target.contains("://") {
+        return None;
+    }
+    let (path, anchor) = target.split_once('#').unwrap_or((target, ""));
+    let file = dir.join(path);
+    if !file.exists() {
+        return Some(format!("{target} does not exist"));
+    }
+    if anchor.is_empty() {
+        return None;
+    }
+    let page = match path.is_empty() {
+        true => own.to_owned(),
+        false => fs::read_to_string(file).unwrap(),
+    };
+    (!anchors(&page).contains(anchor)).then(|| format!("{target}: there is no such heading"))
+}
+
+#[test]
+fn links_and_anchors_lead_somewhere() {
+    let mut faults = Vec::new();
+    for (name, page) in pages() {
+        let path = root().join(&name);
+        let (text, _) = parted(&page);
+        let targets = text.split("](").skip(1);
+        for target in targets.filter_map(|rest| rest.split(')').next()) {
+            let fault = broken(path.parent().unwrap(), target, &page);
+            faults.extend(fault.map(|fault| format!("{name}: {fault}")));
+        }
+    }
+    // Other files name pages from the root.
+    let named = Regex::new(r"docs/[a-z-]+\.md(#[a-z0-9_-]+)?").unwrap();
+    let mut others = files("src", &[".rs"]);
+    others.extend(files("config", &[".toml"]));
+    others.extend(files("deploy", &["run", "licenses", ".yml", ".service"]));
+    others.push("Dockerfile".to_owned());
+    for name in others {
+        for target in named.find_iter(&read(&name)) {
+            let fault = broken(&root(), target.as_str(), "");
+            faults.extend(fault.map(|fault| format!("{name}: {fault}")));
+        }
+    }
+    report(&faults);
+}
+
+/// The commands of one line of a shell, each as its words, without redirections and comments.
+fn commands(line: &str) -> Vec<Vec<String>> {
+    let mut all = vec![Vec::new()];
+    let (mut word, mut quote) = (None::<String>, None);
+    let mut redirected = false;
+    for c in line.chars().chain([' ']) {
+        match (quote, c) {
+            (Some(open), c) if c == open => quote = None,
+            (Some(_), c) => word.get_or_insert_default().push(c),
+            (None, '\'' | '"') => {
+                word.get_or_insert_default();
+                quote = Some(c);
+            }
+            (None, '#') if word.is_none() => break,
+            (None, ' ' | '|' | ';' | '&' | '<' | '>') => {
+                match word.take() {
+                    // A file.
+                    Some(_) if redirected => redirected = false,
+                    ended => all.last_mut().unwrap().extend(ended),
+                }
+                match c {
+                    '<' | '>' => redirected = true,
+                    '|' | ';' | '&' => all.push(Vec::new()),
+                    _ => {}
+                }
+            }
+            (None, c) => word.get_or_insert_default().push(c),
+        }
+    }
+    all.retain(|words| !words.is_empty());
+    all
+}
+
+/// Why the program does not know a command that is only mentioned: it may lack what it needs.
+fn unknown(program: &Command, words: &[String]) -> Option<String> {
+    let name = words.get(1)?;
+    let flag = |word: &String| word.starts_with('-').then(|| word.clone());
+    let command = match flag(name) {
+        Some(_) => program,
+        None => match program.find_subcommand(name) {
+            Some(command) => command,
+            None => return Some(format!("there is no command {name}")),
+        },
+    };
+    let known = |flag: &String| {
+        let mut all = command.get_arguments();
+        let short = flag.strip_prefix('-').filter(|rest| rest.len() == 1);
+        all.any(|one| {
+            let long = one.get_long().map(|long| format!("--{long}"));
+            long.as_ref() == Some(flag)
+                || (short.is_some() && one.get_short().map(String::from).as_deref() == short)
+        })
+    };
+    let mut flags = words.iter().filter_map(flag);
+    let unknown = flags.find(|flag| !known(flag) && !["--help", "--version"].contains(&&**flag));
+    unknown.map(|flag| format!("{name} has no {flag}"))
+}
+
+#[test]
+fn every_command_is_one_that_the_program_takes() {
+    let program = Cli::command();
+    let (mut faults, mut seen) = (Vec::new(), 0);
+    for (name, page) in pages() {
+        let (text, blocks) = parted(&page);
+        for (_, block) in blocks.iter().filter(|(language, _)| language == "sh") {
+            for mut words in block.replace("\\\n", " ").lines().flat_map(commands) {
+                let assigned = |word: &String| word.split('/').next().unwrap().contains('=');
+                while words.first().is_some_and(assigned) {
+                    words.remove(0);
+                }
+                if words.first().is_some_and(|first| first == "truemirror") {
+                    seen += 1;
+                    let parsed = Cli::try_parse_from(&words);
+                    faults.extend(parsed.err().map(|error| format!("{name}: {error}")));
+                }
+            }
+        }
+        for span in code_spans(&text) {
+            for words in commands(span) {
+                if words.first().is_some_and(|first| first == "truemirror") {
+                    seen += 1;
+                    let fault = unknown(&program, &words);
+                    faults.extend(fault.map(|fault| format!("{name}: `{span}`: {fault}")));
+                }
+            }
+        }
+    }
+    assert!(seen > 50, "{seen}");
+    // In the texts of alerts commands stand between quotes, over two lines sometimes.
+    let alerts = read("deploy/prometheus/alerts.yml");
+    let words = alerts.split_whitespace().collect::<Vec<_>>().join(" ");
+    let quoted = Regex::new("\"(truemirror [^\"]+)\"").unwrap();
+    for found in quoted.captures_iter(&words) {
+        let fault = unknown(&program, &commands(&found[1]).remove(0));
+        faults.extend(fault.map(|fault| format!("alerts.yml: {}: {fault}", &found[1])));
+    }
+    report(&faults);
+}
+
+#[test]
+fn commands_are_read_as_a_shell_reads_them() {
+    for (line, wanted) in [
+        ("truemirror list", "truemirror list"),
+        ("  a 'b c' \"d\"e   # f 'g'", "a b c de"),
+        ("a --b | c > d >> e f; g && h", "a --b / c f / g / h"),
+        ("a#b '' # c", "a#b "),
+        ("# a", ""),
+    ] {
+        let found: Vec<String> = commands(line).iter().map(|one| one.join(" ")).collect();
+        assert_eq!(found.join(" / "), wanted, "{line}");
+    }
+    let program = Cli::command();
+    for (line, is_known) in [
+        ("truemirror", true),
+        ("truemirror --version", true),
+        ("truemirror recover", true),
+        ("truemirror promote --all --yes", true),
+        ("truemirror stop -m m", true),
+        ("truemirror stop --now", false),
+        ("truemirror stop -x", false),
+        ("truemirror explain", false),
+    ] {
+        let fault = unknown(&program, &commands(line).remove(0));
+        assert_eq!(fault.is_none(), is_known, "{line}: {fault:?}");
+    }
+}
+
+/// A configuration that has the tables of an example, and what every configuration must have.
+fn completed(example: &str) -> String {
+    let has = |table: &str| {
+        let mut lines = example.lines();
+        lines.any(|line| line.split('#').next().unwrap().trim() == table)
+    };
+    let mut text = String::new();
+    for (table, keys) in [
+        ("[destination]", "bootstrap_servers = [\"d:9092\"]"),
+        ("[[mirror]]", "name = \"m\""),
+    ] {
+        if !has(table) {
+            text.push_str(&format!("{table}\n{keys}\n"));
+        }
+    }
+    text.push_str(example);
+    for (table, keys) in [
+        ("[mirror.source]", "bootstrap_servers = [\"s:9092\"]"),
+        ("[mirror.topics]", "include = [\"t\"]"),
+    ] {
+        if !has(table) {
+            text.push_str(&format!("{table}\n{keys}\n"));
+        }
+    }
+    text
+}
+
+#[test]
+fn every_configuration_is_one_that_the_program_takes() {
+    let (mut faults, mut seen) = (Vec::new(), 0);
+    for (name, page) in pages() {
+        let (_, blocks) = parted(&page);
+        for (_, block) in blocks.iter().filter(|(language, _)| language == "toml") {
+            seen += 1;
+            // A file for --command-config has keys and no table.
+            let fault = if block.lines().any(|line| line.starts_with('[')) {
+                Config::parse(&name, &completed(block)).err()
+            } else {
+                let file = tempfile::NamedTempFile::new().unwrap();
+                fs::write(file.path(), block).unwrap();
+                Security::load(file.path()).err()
+            };
+            faults.extend(fault.map(|fault| format!("{fault}\n{block}")));
+        }
+    }
+    assert!(seen > 10, "{seen}");
+    report(&faults);
+}
+
+/// The rows of the tables of a page, as their cells, each with the last heading before it.
+fn rows(page: &str) -> Vec<(String, Vec<String>)> {
+    let (text, _) = parted(page);
+    let (mut heading, mut rows) = (String::new(), Vec::new());
+    for line in text.lines() {
+        if line.starts_with('#') {
+            heading = line.trim_start_matches('#').trim().to_owned();
+        } else if let Some(cells) = line.trim().strip_prefix("| ") {
+            let cells = cells.split(" | ");
+            let cells = cells.map(|cell| cell.trim_end_matches(" |").to_owned());
+            rows.push((heading.clone(), cells.collect()));
+        }
+    }
+    rows
+}
+
+/// Table, key and default of every key of the shipped example; a dash where there is no default.
+fn keys_of_the_example() -> BTreeMap<(String, String), String> {
+    let header = Regex::new(r"^(?:# )?(\[[a-z_.\[\]]+\])(?: .*)?$").unwrap();
+    let key = Regex::new(r"^(# )?([a-z_]+) = (.+?)(?: +(?:#|\(no default\)).*)?$").unwrap();
+    let stated = Regex::new(r"\(default (.+?)\)").unwrap();
+    let (mut table, mut keys) = (String::new(), BTreeMap::new());
+    for line in read("config/truemirror.example.toml").lines() {
+        if let Some(found) = header.captures(line) {
+            found[1].clone_into(&mut table);
+        } else if let Some(found) = key.captures(line) {
+            let default = match (found.get(1), line.contains("(no default)")) {
+                (None, _) => stated
+                    .captures(line)
+                    .map_or("required", |found| found.get(1).unwrap().as_str()),
+                (Some(_), true) => "–",
+                (Some(_), false) => &found[3],
+            };
+            keys.insert((table.clone(), found[2].to_owned()), default.to_owned());
+        }
+    }
+    keys
+}
+
+#[test]
+fn every_key_is_documented_with_its_default() {
+    let mut documented = BTreeMap::new();
+    for (heading, cells) in rows(&read("docs/configuration.md")) {
+        let table = heading.trim_matches('`');
+        if let ([key, default, _, ..], true) = (&*cells, table.starts_with('['))
+            && key.starts_with('`')
+        {
+            let name = (table.to_owned(), key.trim_matches('`').to_owned());
+            documented.insert(name, default.trim_matches('`').to_owned());
+        }
+    }
+    assert!(documented.len() > 60, "{documented:#?}");
+    assert_eq!(documented, keys_of_the_example());
+}
+
+/// The words of `text` that look like a metric's name.
+fn metric_names(text: &str) -> BTreeSet<&str> {
+    text.split(|c: char| !c.is_ascii_lowercase() && !c.is_ascii_digit() && c != '_')
+        .filter(|word| word.starts_with("truemirror_") && word.len() > "truemirror_".len())
+        .collect()
+}
+
+#[test]
+fn every_metric_is_documented_and_no_other() {
+    let source = read("src/metrics/mod.rs");
+    // Names end at the quote; the prefix alone, in the comment on top, is none.
+    let known: BTreeSet<_> = source
+        .split("#[cfg(test)]")
+        .next()
+        .unwrap()
+        .split('"')
+        .filter(|text| metric_names(text).contains(*text))
+        .collect();
+    assert!(known.len() > 20, "{known:?}");
+    let pages = pages();
+    let monitoring = &pages["docs/monitoring.md"];
+    assert_eq!(metric_names(monitoring), known);
+    // Each has a row that says what it means.
+    let rows = rows(monitoring);
+    let explained = rows.iter().filter_map(|(_, cells)| cells.first());
+    let explained: BTreeSet<_> = explained.map(|cell| cell.trim_matches('`')).collect();
+    assert_eq!(known.difference(&explained).next(), None);
+    for (name, page) in &pages {
+        let unknown = metric_names(page).difference(&known).next().copied();
+        assert_eq!(unknown, None, "{name}");
+    }
+}
+
+/// Numbers, and what a format string has for them, as one sign.
+fn without_numbers(text: &str) -> String {
+    let numbers = Regex::new(r"\{[\w.:?#]*\}|[0-9]+").unwrap();
+    numbers.replace_all(text, "#").into_owned()
+}
+
+#[test]
+fn every_reason_is_one_that_the_program_gives() {
+    let sources = files("src", &[".rs"]);
+    let source: String = sources.iter().map(|name| read(name)).collect();
+    // A text that goes on in the next line.
+    let joined = Regex::new(r"\\\n\s*").unwrap().replace_all(&source, "");
+    let said = without_numbers(&joined);
+    let kind = Regex::new(r#"\bfail\(\s*key,\s*"([a-z_]+)"|\bblock\(\s*"([a-z_]+)""#).unwrap();
+    let kinds: BTreeSet<&str> = kind
+        .captures_iter(&source)
+        .filter_map(|found| Some(found.get(1).or_else(|| found.get(2))?.as_str()))
+        .collect();
+    let rows = rows(&read("docs/failures.md"));
+    let (mut faults, mut labels) = (Vec::new(), BTreeSet::new());
+    for (_, cells) in rows.iter().filter(|(_, cells)| cells.len() == 4) {
+        labels.extend(code_spans(&cells[1]));
+        for reason in code_spans(&cells[0]) {
+            if !said.contains(&without_numbers(reason)) {
+                faults.push(format!("docs/failures.md: {reason:?} is never said"));
+            }
+        }
+    }
+    report(&faults);
+    assert!(rows.len() > 30, "{rows:#?}");
+    assert_eq!(labels, kinds, "labels of truemirror_failures_total");
+}

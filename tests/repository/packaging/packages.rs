@@ -1,0 +1,179 @@
+//! The packages that `deploy/packages` builds, here of the debug build: what is inside, and that each part works. Must not need a broker,
+//! nor change the system. `tests/deploy/install` installs them.
+
+use std::collections::BTreeSet;
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use clap::CommandFactory;
+use serde_json::Value;
+use truemirror::cli::Cli;
+use truemirror::config::Config;
+
+const VERSION: &str = env!("CARGO_PKG_VERSION");
+
+/// What a command prints. It must succeed.
+fn run(program: &str, arguments: &[&str], directory: &Path) -> String {
+    let mut command = Command::new(program);
+    command.args(arguments).current_dir(directory);
+    // `cargo test` sets these. A cargo inside the command would build the libraries again because of them, and the next `cargo test` too.
+    for (name, _) in std::env::vars() {
+        if name.starts_with("CARGO_PKG_") || name.starts_with("CARGO_MANIFEST_") {
+            command.env_remove(name);
+        }
+    }
+    let output = command.output().unwrap();
+    let stderr = String::from_utf8_lossy(&output.stderr);
+    assert!(output.status.success(), "{program} {arguments:?}: {stderr}");
+    String::from_utf8(output.stdout).unwrap()
+}
+
+/// The file of a directory whose name has this end.
+fn ending(directory: &Path, end: &str) -> PathBuf {
+    let mut entries = fs::read_dir(directory).unwrap();
+    let found = entries.find_map(|entry| {
+        let path = entry.unwrap().path();
+        path.to_str().unwrap().ends_with(end).then_some(path)
+    });
+    found.unwrap_or_else(|| panic!("no {end} in {}", directory.display()))
+}
+
+#[test]
+fn packages_have_the_program_and_all_that_belongs_to_it() {
+    let root = Path::new(env!("CARGO_MANIFEST_DIR"));
+    let scratch = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
+    let output = scratch.path().join("packages");
+    let binary = env!("CARGO_BIN_EXE_truemirror");
+    let output_text = output.to_str().unwrap();
+    let script = root.join("deploy/packages");
+    let arguments = ["--fast", "--binary", binary, "--output", output_text];
+    run(script.to_str().unwrap(), &arguments, scratch.path());
+    run("sha256sum", &["--check", "--strict", "SHA256SUMS"], &output);
+    let sums = fs::read_to_string(output.join("SHA256SUMS")).unwrap();
+    assert_eq!(sums.lines().count(), 3, "{sums}");
+
+    let package = ending(&output, ".deb");
+    let tree = scratch.path().join("tree");
+    let words = [package.to_str().unwrap(), tree.to_str().unwrap()];
+    run("dpkg-deb", &["--raw-extract", words[0], words[1]], &output);
+    the_tree_is_complete(&tree);
+    the_completion_completes(&tree);
+    the_service_starts_what_is_installed(&tree);
+
+    let archive = ending(&output, ".tar.gz");
+    run("tar", &["-xzf", archive.to_str().unwrap()], scratch.path());
+    let unpacked = ending(scratch.path(), "-linux");
+    let program = unpacked.join("truemirror");
+    let version = run(program.to_str().unwrap(), &["--version"], scratch.path());
+    assert_eq!(version, format!("truemirror {VERSION}\n"));
+    for name in [
+        "copyright",
+        "man1/truemirror-init.1.gz",
+        "completions/_truemirror",
+    ] {
+        assert!(unpacked.join(name).is_file(), "{name}");
+    }
+    let listed = fs::read(ending(&output, ".cdx.json")).unwrap();
+    assert_eq!(
+        fs::read(unpacked.join("truemirror.cdx.json")).unwrap(),
+        listed
+    );
+    the_list_names_what_is_inside(&listed);
+}
+
+fn the_tree_is_complete(tree: &Path) {
+    let control = fs::read_to_string(tree.join("DEBIAN/control")).unwrap();
+    for line in ["Package: truemirror", &format!("Version: {VERSION}")] {
+        assert!(
+            control.lines().any(|found| found == line),
+            "{line}: {control}"
+        );
+    }
+    run(
+        "md5sum",
+        &["--check", "--strict", "--quiet", "DEBIAN/md5sums"],
+        tree,
+    );
+    for script in ["postinst", "prerm"] {
+        run("sh", &["-n", &format!("DEBIAN/{script}")], tree);
+    }
+    let documents = tree.join("usr/share/doc/truemirror");
+    Config::load(&documents.join("examples/truemirror.example.toml")).unwrap();
+    let licences = fs::read_to_string(documents.join("LICENSES-third-party.txt")).unwrap();
+    assert!(licences.contains("\nrustls 0."), "{licences}");
+    // A page for the program and one for each command, which names its options.
+    let program = Cli::command();
+    for command in program.get_subcommands().filter(|one| !one.is_hide_set()) {
+        let name = format!("usr/share/man/man1/truemirror-{}.1.gz", command.get_name());
+        let page = run("zcat", &[&name], tree).replace('\\', "");
+        let options = command.get_arguments().filter(|one| !one.is_hide_set());
+        for option in options.filter_map(|one| one.get_long()) {
+            assert!(page.contains(&format!("--{option}")), "{name}: {option}");
+        }
+    }
+    let page = run("zcat", &["usr/share/man/man1/truemirror.1.gz"], tree);
+    assert!(
+        page.starts_with(".ie") && page.contains(".TH truemirror 1"),
+        "{page}"
+    );
+}
+
+/// Asks the installed file as bash does at the tab key.
+fn the_completion_completes(tree: &Path) {
+    const ASK: &str = "source usr/share/bash-completion/completions/truemirror
+        COMP_WORDS=(truemirror \"$@\") COMP_CWORD=$#
+        _truemirror truemirror \"${@: -1}\" \"${COMP_WORDS[COMP_CWORD - 1]}\"
+        echo \"${COMPREPLY[@]}\"";
+    for (typed, wanted) in [(&["ver"][..], "verify"), (&["stop", "--dry"], "--dry-run")] {
+        let words = [&["-c", ASK, "bash"], typed].concat();
+        assert_eq!(run("bash", &words, tree).trim(), wanted, "{typed:?}");
+    }
+    for name in [
+        "fish/vendor_completions.d/truemirror.fish",
+        "zsh/vendor-completions/_truemirror",
+    ] {
+        let text = fs::read_to_string(tree.join("usr/share").join(name)).unwrap();
+        assert!(text.contains("dry-run"), "{name}");
+    }
+}
+
+fn the_service_starts_what_is_installed(tree: &Path) {
+    let unit = fs::read_to_string(tree.join("lib/systemd/system/truemirror.service")).unwrap();
+    let start = unit
+        .lines()
+        .find_map(|line| line.strip_prefix("ExecStart=/"));
+    let program = start.unwrap().split(' ').next().unwrap();
+    assert!(tree.join(program).is_file(), "{program}");
+    assert!(!unit.contains("target/release"), "{unit}");
+}
+
+fn the_list_names_what_is_inside(listed: &[u8]) {
+    let listed: Value = serde_json::from_slice(listed).unwrap();
+    assert_eq!(listed["specVersion"], "1.5");
+    assert_eq!(listed["metadata"]["component"]["version"], VERSION);
+    let components = listed["components"].as_array().unwrap();
+    let names: BTreeSet<_> = components
+        .iter()
+        .filter_map(|one| one["name"].as_str())
+        .collect();
+    for (name, inside) in [
+        ("rustls", true),
+        ("ring", true),
+        ("rust-std", true),
+        ("proptest", false),
+        ("clap_mangen", false),
+    ] {
+        assert_eq!(names.contains(name), inside, "{name}");
+    }
+    let references: BTreeSet<_> = components
+        .iter()
+        .filter_map(|one| one["bom-ref"].as_str())
+        .collect();
+    assert_eq!(references.len(), components.len());
+    for one in listed["dependencies"].as_array().unwrap() {
+        for needed in one["dependsOn"].as_array().unwrap() {
+            assert!(references.contains(needed.as_str().unwrap()), "{needed}");
+        }
+    }
+}

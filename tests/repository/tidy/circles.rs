@@ -1,0 +1,35 @@
+//! Finds circles in a graph of files.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+/// For each file, the files that it uses.
+pub(super) type Graph = BTreeMap<String, BTreeSet<String>>;
+
+/// Leaves the files that use each other in a circle, and files between two circles.
+pub(super) fn keep_circles(graph: &mut Graph) {
+    loop {
+        let before = graph.len();
+        let users: BTreeSet<_> = graph.keys().cloned().collect();
+        let used: BTreeSet<_> = graph.values().flatten().cloned().collect();
+        for names in graph.values_mut() {
+            names.retain(|name| users.contains(name));
+        }
+        graph.retain(|name, names| !names.is_empty() && used.contains(name));
+        if graph.len() == before {
+            return;
+        }
+    }
+}
+
+#[test]
+fn circles_are_found() {
+    let imports = [("a", "b"), ("b", "c"), ("c", "b"), ("c", "d"), ("d", "e")];
+    let mut circles = Graph::new();
+    for (importer, imported) in imports {
+        let imports = circles.entry(importer.to_owned()).or_default();
+        imports.insert(imported.to_owned());
+    }
+    keep_circles(&mut circles);
+    let found: Vec<_> = circles.keys().map(String::as_str).collect();
+    assert_eq!(found, ["b", "c"]);
+}

@@ -1,0 +1,173 @@
+//! Imports follow the table of `src/lib.rs`, and form no circle.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::circles::{Graph, keep_circles};
+use super::source::{code_text, files, module, module_path, report};
+
+/// For each module of the crate, the modules that it may import. All but `domain` and `wire` may also import `host`.
+#[rustfmt::skip]
+const MAY_IMPORT: &[(&str, &[&str])] = &[
+    ("app", &["config", "coordinator", "domain", "http", "kafka", "metrics", "mirror", "removal", "security", "server", "sync", "takeover", "wire"]),
+    ("cli", &["config", "coordinator", "domain", "kafka", "removal", "security", "takeover", "verify", "wire"]),
+    ("config", &["domain"]),
+    ("coordinator", &["domain", "kafka", "metrics", "wire"]),
+    ("domain", &[]),
+    ("host", &[]),
+    ("http", &["config", "domain", "metrics", "security", "wire"]),
+    ("journey", &["app", "cli", "config", "domain", "metrics", "wire"]),
+    ("kafka", &["config", "domain", "security", "wire"]),
+    ("metrics", &["domain"]),
+    ("mirror", &["config", "coordinator", "domain", "kafka", "metrics", "verify", "wire"]),
+    ("removal", &["config", "domain", "kafka", "rescue", "takeover", "verify", "wire"]),
+    ("rescue", &["domain", "kafka", "wire"]),
+    ("security", &["config", "domain", "wire"]),
+    ("server", &["config", "coordinator", "domain", "metrics", "security", "wire"]),
+    ("sync", &["config", "coordinator", "domain", "kafka", "metrics", "removal", "rescue", "takeover", "verify", "wire"]),
+    ("takeover", &["config", "domain", "kafka", "security", "wire"]),
+    ("verify", &["domain", "kafka", "wire"]),
+    ("wire", &["domain"]),
+];
+
+/// How long the name at the start of `text` is.
+fn name_length(text: &str) -> usize {
+    text.find(|c: char| !c.is_ascii_alphanumeric() && c != '_')
+        .unwrap_or(text.len())
+}
+
+/// Reads the path at the start of `text` into `found`, a path for each name in braces, all behind `before`. Returns the rest.
+fn read_path<'t>(mut text: &'t str, before: &[&'t str], found: &mut Vec<Vec<&'t str>>) -> &'t str {
+    let mut path = before.to_vec();
+    loop {
+        text = text.trim_start();
+        if let Some(list) = text.strip_prefix('{') {
+            text = list;
+            while !text.trim_start().starts_with('}') {
+                text = read_path(text, &path, found);
+                // What stands behind `as` is no part of the path.
+                text = &text[text.find([',', '}']).unwrap()..];
+                text = text.strip_prefix(',').unwrap_or(text);
+            }
+            return &text.trim_start()[1..];
+        }
+        let (name, rest) = text.split_at(name_length(text));
+        path.push(name);
+        match rest.strip_prefix("::") {
+            Some(rest) => text = rest,
+            None => {
+                found.push(path);
+                return rest;
+            }
+        }
+    }
+}
+
+/// The paths in `code` that begin in this crate, as seen from its root. `module` is the path of the file.
+fn paths<'t>(code: &'t str, module: &[&'t str]) -> Vec<Vec<&'t str>> {
+    let mut found = Vec::new();
+    for start in ["crate::", "self::", "super::"] {
+        for (at, _) in code.match_indices(start) {
+            let inside = |c: char| c.is_ascii_alphanumeric() || matches!(c, '_' | ':' | '$');
+            if !code[..at].ends_with(inside) {
+                read_path(&code[at..], &[], &mut found);
+            }
+        }
+    }
+    for path in &mut found {
+        let ups = path.iter().take_while(|name| **name == "super").count();
+        let above = match path.first() {
+            Some(&"crate") => &[],
+            _ => module.get(..module.len() - ups).unwrap(),
+        };
+        path.splice(..ups.max(1), above.iter().copied());
+    }
+    found
+}
+
+#[test]
+fn modules_import_exactly_the_modules_of_the_table() {
+    let files = files("src", ".rs");
+    let modules: BTreeSet<_> = files.iter().map(|(name, _)| module(name)).collect();
+    let mut unused: BTreeSet<_> = MAY_IMPORT
+        .iter()
+        .flat_map(|(importer, allowed)| allowed.iter().map(move |imported| (*importer, *imported)))
+        .collect();
+    let mut faults = Vec::new();
+    for (name, text) in &files {
+        let importer = module(name);
+        if matches!(importer, "main" | "lib") {
+            continue;
+        }
+        let Some((_, allowed)) = MAY_IMPORT.iter().find(|(module, _)| *module == importer) else {
+            faults.push(format!("{name}: module {importer} is not in MAY_IMPORT"));
+            continue;
+        };
+        let code = code_text(text).replace("$crate", "crate");
+        let paths = paths(&code, &module_path(name));
+        let first_names: BTreeSet<_> = paths.iter().filter_map(|path| path.first()).collect();
+        for imported in modules.iter().filter(|module| first_names.contains(module)) {
+            unused.remove(&(importer, *imported));
+            let is_host = *imported == "host" && !matches!(importer, "domain" | "wire");
+            if *imported != importer && !is_host && !allowed.contains(imported) {
+                faults.push(format!("{name}: {importer} may not import {imported}"));
+            }
+        }
+    }
+    for (importer, imported) in unused {
+        faults.push(format!(
+            "{importer} does not import {imported}: remove it from MAY_IMPORT and from src/lib.rs"
+        ));
+    }
+    report(&faults);
+}
+
+#[test]
+fn files_of_a_folder_do_not_import_each_other_in_a_circle() {
+    let files = files("src", ".rs");
+    let modules: Vec<_> = files.iter().map(|(name, _)| module_path(name)).collect();
+    let mut folders: BTreeMap<String, Graph> = BTreeMap::new();
+    for ((_, text), module) in files.iter().zip(&modules) {
+        for path in paths(&code_text(text), module) {
+            let shared = module.iter().zip(&path).take_while(|(a, b)| a == b).count();
+            let (Some(importer), Some(imported)) = (module.get(shared), path.get(shared)) else {
+                continue;
+            };
+            if modules
+                .iter()
+                .any(|known| known.starts_with(&path[..=shared]))
+            {
+                let folder = [&["src"], &module[..shared]].concat().join("/");
+                let imports = folders.entry(folder).or_default();
+                let imports = imports.entry((*importer).to_owned()).or_default();
+                imports.insert((*imported).to_owned());
+            }
+        }
+    }
+    let mut faults = Vec::new();
+    for (folder, mut imports) in folders {
+        keep_circles(&mut imports);
+        for (importer, imported) in imports {
+            faults.push(format!("{folder}: circle: {importer} imports {imported:?}"));
+        }
+    }
+    report(&faults);
+}
+
+#[test]
+fn the_reader_of_paths_reads_them() {
+    let code = "use super::{a, b::{C, D as E,}, f};\nuse crate::g::h;\nself::i::j::<K>();\nuse super::super::l;\n$crate::m!();";
+    let found: BTreeSet<_> = paths(code, &["x", "y"])
+        .into_iter()
+        .map(|path| path.join("::"))
+        .collect();
+    let wanted = [
+        "x::a",
+        "x::b::C",
+        "x::b::D",
+        "x::f",
+        "g::h",
+        "x::y::i::j::",
+        "l",
+    ];
+    assert_eq!(found, wanted.map(str::to_owned).into());
+}

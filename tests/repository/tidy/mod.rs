@@ -1,0 +1,154 @@
+//! Rules of the code, one test for each rule. This file has the rules for single files.
+
+mod calls;
+mod circles;
+mod imports;
+mod source;
+
+use std::fs;
+
+use truemirror::config::Config;
+
+use self::source::{code, files, module, report, root};
+
+/// What the pure modules may not have: sockets, tasks, clocks, randomness, the environment.
+const IMPURE: &[&str] = &[
+    "tokio",
+    "std::net",
+    "std::fs",
+    "std::env",
+    "std::thread",
+    "std::process",
+    "Instant",
+    "SystemTime",
+    "rand::",
+    "tracing::",
+];
+
+fn sources() -> Vec<(String, String)> {
+    let mut all = files("src", ".rs");
+    all.extend(files("tests", ".rs"));
+    all
+}
+
+#[test]
+fn domain_and_wire_are_pure() {
+    let mut faults = Vec::new();
+    for (name, text) in files("src", ".rs") {
+        if !matches!(module(&name), "domain" | "wire") || name.ends_with("/tests.rs") {
+            continue;
+        }
+        for (number, line) in code(&text) {
+            for word in IMPURE.iter().filter(|word| line.contains(**word)) {
+                faults.push(format!(
+                    "{name}:{number}: {word} has no place in a pure module"
+                ));
+            }
+            let outside = line
+                .trim()
+                .strip_prefix("use ")
+                .and_then(|path| path.split("::").next());
+            if module(&name) == "domain"
+                && outside.is_some_and(|first| {
+                    !matches!(
+                        first,
+                        "std" | "core" | "thiserror" | "crate" | "super" | "self"
+                    )
+                })
+            {
+                faults.push(format!(
+                    "{name}:{number}: domain uses std and thiserror only: {line}"
+                ));
+            }
+        }
+    }
+    report(&faults);
+}
+
+#[test]
+fn every_source_file_opens_with_its_duty() {
+    let faults: Vec<_> = sources()
+        .into_iter()
+        .filter(|(_, text)| !text.starts_with("//! "))
+        .map(|(name, _)| format!("{name}: does not open with //!"))
+        .collect();
+    report(&faults);
+}
+
+#[test]
+fn nothing_is_left_for_later() {
+    // Built from parts, so that this file does not find itself.
+    let words = [
+        ["TO", "DO"],
+        ["FIX", "ME"],
+        ["X", "XX"],
+        ["to", "do!"],
+        ["unimple", "mented!"],
+        ["#[ig", "nore"],
+        ["(to be ", "written"],
+    ];
+    let mut faults = Vec::new();
+    for (name, text) in sources() {
+        for (number, line) in text.lines().enumerate() {
+            for word in words
+                .iter()
+                .map(|parts| parts.concat())
+                .filter(|word| line.contains(word.as_str()))
+            {
+                faults.push(format!("{name}:{}: {word}", number + 1));
+            }
+        }
+    }
+    report(&faults);
+}
+
+#[test]
+fn no_line_ends_with_a_space() {
+    let mut all = sources();
+    all.extend(files("config", ".toml"));
+    all.extend(files("docs", ".md"));
+    for name in ["README.md", "Cargo.toml", ".ci/run", "tests/run"] {
+        all.push((
+            name.to_owned(),
+            fs::read_to_string(root().join(name)).unwrap(),
+        ));
+    }
+    let mut faults = Vec::new();
+    for (name, text) in all {
+        for (number, line) in text
+            .lines()
+            .enumerate()
+            .filter(|(_, line)| line.ends_with([' ', '\t']))
+        {
+            faults.push(format!("{name}:{}: {line:?}", number + 1));
+        }
+        if !text.ends_with('\n') {
+            faults.push(format!("{name}: does not end with a line break"));
+        }
+    }
+    report(&faults);
+}
+
+#[test]
+fn no_source_file_is_too_long() {
+    const LONGEST: usize = 700;
+    let mut faults = Vec::new();
+    for (name, text) in files("src", ".rs") {
+        let lines = code(&text).len();
+        if lines > LONGEST {
+            faults.push(format!(
+                "{name}: {lines} lines without tests, more than {LONGEST}: split it"
+            ));
+        }
+    }
+    report(&faults);
+}
+
+#[test]
+fn shipped_configurations_parse() {
+    for (name, _) in files("config", ".toml") {
+        if let Err(errors) = Config::load(&root().join(&name)) {
+            panic!("{errors}");
+        }
+    }
+}

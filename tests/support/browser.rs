@@ -1,0 +1,45 @@
+//! Opens a page in Chromium. Must not know the status.
+
+use std::os::unix::fs::MetadataExt;
+use std::process::Stdio;
+use std::time::Duration;
+
+use regex::Regex;
+use tokio::process::Command;
+use tokio::time::timeout;
+
+/// The document that Chromium makes of a page, after some seconds of the page's own time.
+pub async fn document(url: &str) -> String {
+    let profile = tempfile::tempdir().unwrap();
+    let mut chromium = Command::new("chromium");
+    chromium.args([
+        "--headless",
+        "--disable-gpu",
+        "--disable-quic",
+        "--disable-background-networking",
+        "--disable-component-update",
+        "--disable-sync",
+        "--no-first-run",
+        "--virtual-time-budget=5000",
+        "--dump-dom",
+    ]);
+    // Chromium does not start as root with its sandbox.
+    if std::fs::metadata("/proc/self").unwrap().uid() == 0 {
+        chromium.arg("--no-sandbox");
+    }
+    let profile = format!("--user-data-dir={}", profile.path().display());
+    chromium.arg(profile).arg(url).kill_on_drop(true);
+    let output = chromium.stderr(Stdio::null()).output();
+    let output = timeout(Duration::from_secs(300), output).await;
+    let output = output
+        .unwrap()
+        .expect("chromium is not on the PATH; tests/run installs it");
+    String::from_utf8(output.stdout).unwrap()
+}
+
+/// The text of the element with this id, as it is written in the document.
+pub fn text(document: &str, id: &str) -> String {
+    let element = format!(r#"(?s)<(\w+) id="{id}"[^>]*>(.*?)</"#);
+    let found = Regex::new(&element).unwrap().captures(document);
+    found.unwrap_or_else(|| panic!("{id} in {document}"))[2].to_owned()
+}

@@ -1,0 +1,274 @@
+//! Clusters with tiered storage, tight quotas, self-signed certificates, old rules for rights, or very many keys.
+
+/// For `tests/run full`: each test starts a cluster or takes a minute.
+mod long {
+    use std::sync::Arc;
+    use std::sync::atomic::{AtomicI32, Ordering};
+
+    use kafka_protocol::messages::ProduceResponse;
+    use rcgen::{BasicConstraints, CertificateParams, IsCa, KeyPair};
+
+    use crate::configs::quotas::set_quota;
+    use crate::security::acls::{self, ALLOW, CLUSTER, LITERAL, rule};
+    use crate::security::connections::cluster;
+    use crate::support::daemon::{Daemon, config};
+    use crate::support::kafka::{ClusterOptions, ConfigOf, KafkaCluster, shared_pair, unique};
+    use crate::support::nodes::default_version;
+    use crate::support::operate::{check, offline};
+    use crate::support::pairs::proxied_pair;
+    use crate::support::producer::{Producer, ProducerOptions, TestRecord, records};
+    use crate::support::proxy::{Action, Rule};
+    use crate::support::raw::{PRODUCE, on_answer};
+    use crate::support::security::{Identity, PASSWORD, secret_file, with_sasl, with_tls};
+    use crate::support::status::{partition, reason, wait_failed, wait_mirrored};
+    use crate::support::steps::{arrives, end_of, produce, start};
+    use crate::support::{HANG, poll_until};
+
+    /// An independent client and `verify` both find the copy equal.
+    async fn assert_copied(
+        daemon: &Daemon,
+        source: &KafkaCluster,
+        destination: &KafkaCluster,
+        topic: &str,
+    ) {
+        arrives(source, destination, &[topic]).await;
+        let (code, printed) = offline("verify", &daemon.config_file(), &[]).await;
+        assert_eq!(code, Some(0), "{printed}");
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn late_reads_of_tiered_storage_lose_no_record() {
+        let (_, destination) = shared_pair().await;
+        let directory = tempfile::tempdir().unwrap();
+        let (path, version) = (directory.path().display(), default_version());
+        let maven = tokio::process::Command::new("mvn")
+            .args(["-q", "-B", "dependency:copy"])
+            .arg(format!(
+                "-Dartifact=org.apache.kafka:kafka-storage:{version}:jar:test-fixtures"
+            ))
+            .arg(format!("-DoutputDirectory={path}"))
+            .output();
+        let maven = tokio::time::timeout(HANG, maven).await.unwrap().unwrap();
+        assert!(maven.status.success(), "{maven:?}");
+        let class = "org.apache.kafka.server.log.remote.storage.LocalTieredStorage";
+        let options = ClusterOptions::new("tiered")
+            .with("remote.log.storage.system.enable", "true")
+            .with("remote.log.storage.manager.class.name", class)
+            .with(
+                "remote.log.storage.manager.class.path",
+                &format!("{path}/*"),
+            )
+            .with("rsm.config.dir", &path.to_string())
+            .with("remote.log.metadata.manager.listener.name", "INTERNAL")
+            .with(
+                "rlmm.config.remote.log.metadata.topic.replication.factor",
+                "1",
+            )
+            .with("rlmm.config.remote.log.metadata.topic.num.partitions", "1")
+            .with("remote.log.manager.task.interval.ms", "500")
+            .with("remote.fetch.max.wait.ms", "1");
+        let source = &KafkaCluster::start(options).await;
+        let topic = unique("tiered");
+        let configs = [
+            ("remote.storage.enable", "true"),
+            ("segment.bytes", "1048576"),
+            ("local.retention.bytes", "1"),
+        ];
+        source.create_topic(&topic, 1, 1, &configs).await;
+        let record = |number: i32| TestRecord::new(&number.to_string(), &"x".repeat(1_000));
+        let options = ProducerOptions::default().batches_of(20);
+        let producer = Producer::new(&source.bootstrap(), &options).await;
+        producer
+            .produce(&topic, 0, &Vec::from_iter((0..12_000).map(record)))
+            .await;
+        let log = source.broker_log_dir(1).join(format!("{topic}-0"));
+        poll_until("the segments are remote", async || {
+            let files = std::fs::read_dir(&log).unwrap().flatten();
+            let local = files
+                .filter(|file| file.path().extension().is_some_and(|end| end == "log"))
+                .count();
+            (local <= 2)
+                .then_some(())
+                .ok_or_else(|| format!("{local} are local"))
+        })
+        .await;
+
+        let mut daemon = start(source, destination, &[&topic]);
+        let has_asked = |status: &_| {
+            reason(status, &topic, 0).contains("gives no batch")
+                || partition(status, &topic, 0).is_some_and(|one| one["lag_records"] == 0)
+        };
+        daemon
+            .wait_until("the copy waits or is complete", has_asked)
+            .await;
+        // On a busy machine no read is in time, also for the checker.
+        let patient = [("remote.fetch.max.wait.ms", Some("10000"))];
+        source.alter_config(&ConfigOf::Broker(1), &patient).await;
+        assert_copied(&daemon, source, destination, &topic).await;
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_throttle_of_more_than_a_minute_repeats_no_append() {
+        let turn = proxied_pair().await;
+        let (source, destination) = (turn.source, turn.destination);
+        let topic = unique("throttled");
+        source.create_topic(&topic, 1, 1, &[]).await;
+        let mut daemon = start(source, destination, &[&topic]);
+        wait_mirrored(&mut daemon, &topic, 0).await;
+        let longest = Arc::new(AtomicI32::new(0));
+        let seen = Arc::clone(&longest);
+        let note = on_answer(move |answer: &mut ProduceResponse| {
+            seen.fetch_max(answer.throttle_time_ms, Ordering::Relaxed);
+        });
+        destination
+            .proxy()
+            .add(Rule::on(PRODUCE, Action::ReplaceAnswer(note)));
+        let quota = |rate| {
+            set_quota(
+                destination,
+                ("client-id", "truemirror"),
+                "producer_byte_rate",
+                rate,
+            )
+        };
+        quota(Some(10_000.0)).await;
+        // The quota of 80 s, in a window of 10 s.
+        produce(
+            source,
+            &topic,
+            0,
+            &[TestRecord::new("large", &"x".repeat(800_000))],
+        )
+        .await;
+        arrives(source, destination, &[&topic]).await;
+        produce(source, &topic, 0, &records(1, 5)).await;
+        assert_copied(&daemon, source, destination, &topic).await;
+        quota(None).await;
+        assert!(longest.load(Ordering::Relaxed) > 60_000, "{longest:?} ms");
+        assert_eq!(
+            daemon
+                .metric_sum("truemirror_append_errors_total", &[])
+                .await,
+            0.0
+        );
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_self_signed_broker_is_trusted_by_its_own_certificate() {
+        let (_, destination) = shared_pair().await;
+        let directory = tempfile::tempdir().unwrap();
+        let mut params = CertificateParams::new(["127.0.0.1".to_owned()]).unwrap();
+        // As openssl req -x509 makes it.
+        params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+        let key = KeyPair::generate().unwrap();
+        let certificate = params.self_signed(&key).unwrap().pem();
+        let file = |text: &str| secret_file(directory.path(), text);
+        let identity = Identity {
+            cert_file: file(&certificate),
+            key_file: file(&key.serialize_pem()),
+            keystore: file(&(key.serialize_pem() + &certificate)),
+        };
+        let source = &cluster("self-signed", "SSL", |options| with_tls(options, &identity)).await;
+        let topic = unique("self-signed");
+        source.create_topic(&topic, 1, 1, &[]).await;
+        produce(source, &topic, 0, &records(1, 5)).await;
+        let security = format!(
+            "[mirror.source.security]\nprotocol = \"SSL\"\nca_file = {:?}",
+            identity.cert_file
+        );
+        let daemon = Daemon::start(&config(
+            &source.bootstrap(),
+            &destination.bootstrap(),
+            &[&topic],
+            &security,
+        ));
+        assert_copied(&daemon, source, destination, &topic).await;
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn before_kafka_3_8_control_records_need_cluster_action() {
+        // Kafka's numbers.
+        const ALTER: i8 = 7;
+        const CLUSTER_ACTION: i8 = 9;
+        let (source, _) = shared_pair().await;
+        let options = ClusterOptions {
+            client_protocol: "SASL_PLAINTEXT".into(),
+            ..ClusterOptions::version("old-rights", "3.7.2")
+        };
+        let options = with_sasl(options)
+            .with(
+                "authorizer.class.name",
+                "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
+            )
+            .with("allow.everyone.if.no.acl.found", "true");
+        let destination = &KafkaCluster::start(options).await;
+        let grant = async |operation| {
+            let allowed = rule(
+                (CLUSTER, "kafka-cluster", LITERAL),
+                "mirror",
+                "*",
+                operation,
+                ALLOW,
+            );
+            acls::create(destination, &[allowed]).await;
+        };
+        grant(ALTER).await;
+        let topic = unique("old-rights");
+        source.create_topic(&topic, 1, 1, &[]).await;
+        let options = ProducerOptions::default().transactional(&topic);
+        let producer = Producer::new(&source.bootstrap(), &options).await;
+        producer.begin().await;
+        producer.produce(&topic, 0, &records(1, 3)).await;
+        producer.commit().await;
+        let file = secret_file(destination.directory(), PASSWORD);
+        let login = format!(
+            "[destination.security]\nprotocol = \"SASL_PLAINTEXT\"\nsasl_mechanism = \"PLAIN\"\nusername = \"mirror\"\npassword_file = {file:?}"
+        );
+        let mut daemon = Daemon::start(&config(
+            &source.bootstrap(),
+            &destination.bootstrap(),
+            &[&topic],
+            &login,
+        ));
+        wait_failed(&mut daemon, &topic, 0, &["grant ClusterAction"]).await;
+        let (_, printed) = check(&daemon.config_file(), &[]).await;
+        assert!(printed.contains("--operation ClusterAction"), "{printed}");
+        grant(CLUSTER_ACTION).await;
+        assert_copied(&daemon, source, destination, &topic).await;
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn logs_with_too_many_keys_on_one_side_are_not_called_equal() {
+        // The comparison remembers a million keys.
+        const KEYS: usize = 1_000_001;
+        let (source, destination) = shared_pair().await;
+        let topic = unique("many-keys");
+        let record = |number: usize| TestRecord::new(&number.to_string(), "");
+        let content: Vec<_> = (0..KEYS).map(record).collect();
+        let mut options = ProducerOptions::default().transactional(&topic);
+        options
+            .extra
+            .push(("transaction.timeout.ms".into(), "900000".into()));
+        for (cluster, commits) in [(source, false), (destination, true)] {
+            cluster
+                .create_topic(&topic, 1, 1, &[("cleanup.policy", "compact")])
+                .await;
+            let producer = Producer::new(&cluster.bootstrap(), &options).await;
+            producer.begin().await;
+            for some in content.chunks(50_000) {
+                producer.produce(&topic, 0, some).await;
+            }
+            match commits {
+                true => producer.commit().await,
+                false => producer.abort().await,
+            }
+        }
+        // Later records explain each key that the source lacks, except the last.
+        for some in content[..KEYS - 1].chunks(50_000) {
+            produce(source, &topic, 0, some).await;
+        }
+        let mut daemon = start(source, destination, &[&topic]);
+        wait_failed(&mut daemon, &topic, 0, &["too many keys"]).await;
+        assert_eq!(end_of(destination, &topic).await, KEYS as i64 + 1);
+    }
+}

@@ -1,0 +1,4 @@
+//! The commands that prepare a mirror.
+
+pub(crate) mod init;
+mod plan;

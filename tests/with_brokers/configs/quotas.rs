@@ -1,0 +1,220 @@
+//! Client quotas: what is set at the source appears at the destination, and what the destination has of its own stays.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use kafka_protocol::messages::alter_client_quotas_request::{EntityData, EntryData, OpData};
+use kafka_protocol::messages::describe_client_quotas_request::ComponentData;
+use kafka_protocol::messages::{AlterClientQuotasRequest, DescribeClientQuotasRequest};
+use kafka_protocol::protocol::StrBytes;
+use tokio::sync::Mutex;
+use tokio::time::Instant;
+
+use crate::support::daemon::{Daemon, config};
+use crate::support::kafka::{KafkaCluster, shared_pair, unique};
+use crate::support::poll_until;
+use crate::support::producer::records;
+use crate::support::status::{count, wait_rounds};
+use crate::support::steps::{arrives, end, produce, start, stop_and_time};
+
+/// Quotas belong to a whole cluster, and a mirror that copies them copies those of the other tests as well: one test at a time.
+pub(crate) static TURN: Mutex<()> = Mutex::const_new(());
+
+fn text(text: &str) -> StrBytes {
+    StrBytes::from_string(text.into())
+}
+
+/// Sets or removes one quota of a user or a client id, and waits until a broker shows that.
+pub(crate) async fn set_quota(
+    cluster: &KafkaCluster,
+    of: (&str, &str),
+    key: &str,
+    value: Option<f64>,
+) {
+    let op = OpData::default()
+        .with_key(text(key))
+        .with_value(value.unwrap_or_default())
+        .with_remove(value.is_none());
+    let entity = EntityData::default()
+        .with_entity_type(text(of.0))
+        .with_entity_name(Some(text(of.1)));
+    let entry = EntryData::default()
+        .with_entity(vec![entity])
+        .with_ops(vec![op]);
+    let request = AlterClientQuotasRequest::default().with_entries(vec![entry]);
+    let answer = cluster.admin(1, &request).await;
+    assert_eq!(answer.entries[0].error_code, 0, "{answer:?}");
+    poll_until("the quota is shown", async || {
+        let found = quotas(cluster, of).await.get(key).copied();
+        (found == value)
+            .then_some(())
+            .ok_or_else(|| format!("{of:?}: {found:?}"))
+    })
+    .await;
+}
+
+/// The quotas of a user or a client id.
+async fn quotas(cluster: &KafkaCluster, of: (&str, &str)) -> BTreeMap<String, f64> {
+    let exact = ComponentData::default()
+        .with_entity_type(text(of.0))
+        .with_match_type(0)
+        .with_match(Some(text(of.1)));
+    let request = DescribeClientQuotasRequest::default()
+        .with_components(vec![exact])
+        .with_strict(true);
+    let answer = cluster.admin(1, &request).await;
+    assert_eq!(answer.error_code, 0, "{answer:?}");
+    let entries = answer.entries.unwrap_or_default().into_iter();
+    entries
+        .flat_map(|entry| entry.values)
+        .map(|value| (value.key.to_string(), value.value))
+        .collect()
+}
+
+pub(crate) async fn wait_quotas(cluster: &KafkaCluster, of: (&str, &str), wanted: &[(&str, f64)]) {
+    let wanted: BTreeMap<String, f64> = wanted
+        .iter()
+        .map(|(key, value)| ((*key).to_owned(), *value))
+        .collect();
+    poll_until("the quotas are there", async || {
+        let found = quotas(cluster, of).await;
+        (found == wanted)
+            .then_some(())
+            .ok_or_else(|| format!("{of:?}: {found:?}"))
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn quotas_of_the_source_are_set_and_those_of_the_destination_stay() {
+    let _turn = TURN.lock().await;
+    let (source, destination) = shared_pair().await;
+    let topic = unique("quotas");
+    source.create_topic(&topic, 1, 1, &[]).await;
+    produce(source, &topic, 0, &records(1, 10)).await;
+    let (user, client) = (unique("quota-user"), unique("quota-client"));
+    let (theirs, ours) = (unique("quota-theirs"), unique("quota-mirror"));
+    let (user, client) = (("user", &*user), ("client-id", &*client));
+    let (theirs, ours) = (("user", &*theirs), ("client-id", &*ours));
+    set_quota(source, user, "producer_byte_rate", Some(1e9)).await;
+    set_quota(source, client, "request_percentage", Some(1234.5)).await;
+    set_quota(source, ours, "producer_byte_rate", Some(1e9)).await;
+    set_quota(destination, user, "consumer_byte_rate", Some(2e9)).await;
+    set_quota(destination, user, "producer_byte_rate", Some(3e9)).await;
+    set_quota(destination, theirs, "consumer_byte_rate", Some(2e9)).await;
+    let text = config(
+        &source.bootstrap(),
+        &destination.bootstrap(),
+        &[&topic],
+        "[mirror.quotas]\nsync = true\n",
+    );
+    let of_mirror = format!("[destination]\nclient_id = \"{}\"\n", ours.1);
+    let mut daemon = Daemon::start(&text.replacen("[destination]\n", &of_mirror, 1));
+    arrives(source, destination, &[&topic]).await;
+    let wanted = [("consumer_byte_rate", 2e9), ("producer_byte_rate", 1e9)];
+    wait_quotas(destination, user, &wanted).await;
+    wait_quotas(destination, client, &[("request_percentage", 1234.5)]).await;
+    // Counted when the answer is there, which brokers may be ahead of.
+    poll_until("they are counted", async || {
+        let copied = daemon.metric_sum("truemirror_quotas_copied_total", &[]);
+        let copied = copied.await;
+        (copied >= 2.0)
+            .then_some(())
+            .ok_or_else(|| copied.to_string())
+    })
+    .await;
+    // What is changed follows; what is removed stays, as nothing says who made it.
+    set_quota(source, client, "request_percentage", Some(1111.0)).await;
+    set_quota(source, user, "producer_byte_rate", None).await;
+    wait_quotas(destination, client, &[("request_percentage", 1111.0)]).await;
+    wait_rounds(&mut daemon, "quotas", 2).await;
+    wait_quotas(destination, user, &wanted).await;
+    wait_quotas(destination, theirs, &[("consumer_byte_rate", 2e9)]).await;
+    wait_quotas(destination, ours, &[]).await;
+    assert_eq!(daemon.warnings(), Vec::<String>::new());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn quotas_are_left_alone_unless_somebody_wants_them_copied_and_after_the_stop() {
+    let _turn = TURN.lock().await;
+    let (source, destination) = shared_pair().await;
+    let topic = unique("no-quotas");
+    source.create_topic(&topic, 1, 1, &[]).await;
+    produce(source, &topic, 0, &records(1, 10)).await;
+    let (before, after) = (unique("quota-before"), unique("quota-after"));
+    let (before, after) = (("user", &*before), ("user", &*after));
+    set_quota(source, before, "producer_byte_rate", Some(1e9)).await;
+    let mut daemon = start(source, destination, &[&topic]);
+    arrives(source, destination, &[&topic]).await;
+    let status = daemon.metrics().await.unwrap();
+    assert!(!status.contains("task=\"quotas\""), "{status}");
+    end(&mut daemon).await;
+    let file = daemon.config_file();
+    let text = std::fs::read_to_string(&file).unwrap();
+    std::fs::write(&file, text + "[mirror.quotas]\nsync = true\n").unwrap();
+    daemon.start_again();
+    wait_quotas(destination, before, &[("producer_byte_rate", 1e9)]).await;
+    stop_and_time(&mut daemon, &topic, 1).await;
+    // A round that had begun before the stop ends, and then there is none any more.
+    let rounds = async |daemon: &mut Daemon| {
+        const ROUND: &str = "truemirror_sync_last_success_timestamp_seconds";
+        daemon.metric_sum(ROUND, &[("task", "quotas")]).await
+    };
+    let mut last = rounds(&mut daemon).await;
+    let quiet = Duration::from_secs(5);
+    let mut since = Instant::now();
+    poll_until("rounds have ended", async || {
+        let now = rounds(&mut daemon).await;
+        if now != last {
+            (last, since) = (now, Instant::now());
+        }
+        (since.elapsed() > quiet)
+            .then_some(())
+            .ok_or_else(|| format!("{last}"))
+    })
+    .await;
+    set_quota(source, after, "producer_byte_rate", Some(1e9)).await;
+    let until = Instant::now() + quiet;
+    poll_until("some time", async || {
+        assert_eq!(quotas(destination, after).await.len(), 0);
+        (Instant::now() > until)
+            .then_some(())
+            .ok_or_else(String::new)
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn topics_that_a_quota_holds_back_are_all_created_and_none_fails() {
+    const TOPICS: usize = 8;
+    const PARTITIONS: i32 = 5;
+    let _turn = TURN.lock().await;
+    let (source, destination) = shared_pair().await;
+    let (prefix, client) = (unique("topic"), unique("topic-client"));
+    for number in 0..TOPICS {
+        let topic = format!("{prefix}-{number}");
+        source.create_topic(&topic, PARTITIONS, 1, &[]).await;
+    }
+    // Some 22 partitions at once, and two in each second after that.
+    let of = ("client-id", &*client);
+    set_quota(destination, of, "controller_mutation_rate", Some(2.0)).await;
+    let topics = format!("{prefix}-.*");
+    let text = config(
+        &source.bootstrap(),
+        &destination.bootstrap(),
+        &[&topics],
+        "",
+    );
+    let named = format!("[destination]\nclient_id = {client:?}\n");
+    let mut daemon = Daemon::start(&text.replacen("[destination]\n", &named, 1));
+    let all = TOPICS * PARTITIONS as usize;
+    daemon
+        .wait_until("all are MIRRORING", |status| {
+            count(status, "MIRRORING") == all
+        })
+        .await;
+    let waited = daemon.log_lines_with(&["INFO", "topic waits", "controller_mutation_rate"]);
+    assert!(!waited.is_empty(), "the quota was never in the way");
+    assert_eq!(daemon.warnings(), Vec::<String>::new());
+    set_quota(destination, of, "controller_mutation_rate", None).await;
+}

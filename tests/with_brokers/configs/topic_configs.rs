@@ -1,0 +1,511 @@
+//! Topic configs: which follow the source, and which are held, excluded or refused.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, OnceLock};
+
+use bytes::BytesMut;
+use kafka_protocol::messages::describe_configs_response::DescribeConfigsResourceResult;
+use kafka_protocol::messages::incremental_alter_configs_response::AlterConfigsResourceResponse;
+use kafka_protocol::messages::metadata_response::MetadataResponseTopic;
+use kafka_protocol::messages::{
+    DescribeConfigsResponse, IncrementalAlterConfigsResponse, MetadataResponse,
+};
+use kafka_protocol::protocol::{Encodable, HeaderVersion, StrBytes};
+
+use crate::support::daemon::{Daemon, config};
+use crate::support::groups::{commit, offset, wait_offset};
+use crate::support::kafka::{ConfigOf, KafkaCluster, shared_pair, unique};
+use crate::support::operate::{delete_when_restored, done};
+use crate::support::pairs::proxied_pair;
+use crate::support::poll_until;
+use crate::support::producer::{TestRecord, records};
+use crate::support::proxy::{Action, Rule};
+use crate::support::raw::{on_answer, position};
+use crate::support::status::{wait_failed, wait_rounds};
+use crate::support::steps::{arrives, end, produce, start, wait_in};
+
+/// Api keys.
+const METADATA: i16 = 3;
+const DESCRIBE_CONFIGS: i16 = 32;
+const INCREMENTAL_ALTER_CONFIGS: i16 = 44;
+
+/// Error code of POLICY_VIOLATION.
+const POLICY_VIOLATION: i16 = 44;
+
+/// What brokers of the tests have.
+const DEFAULTS: [(&str, &str); 6] = [
+    ("flush.messages", "9223372036854775807"),
+    ("max.message.bytes", "1048588"),
+    ("min.insync.replicas", "1"),
+    ("retention.ms", "-1"),
+    ("segment.bytes", "1073741824"),
+    ("segment.ms", "604800000"),
+];
+
+fn default_of(key: &str) -> &'static str {
+    DEFAULTS.iter().find(|(of, _)| *of == key).unwrap().1
+}
+
+pub(crate) async fn set(cluster: &KafkaCluster, topic: &str, entries: &[(&str, Option<&str>)]) {
+    let of = ConfigOf::Topic(topic.to_owned());
+    cluster.alter_config(&of, entries).await;
+}
+
+/// Sets configs of a mirrored topic by hand, and returns when the daemon has put this key right: that may be sooner than anybody
+/// else has seen it.
+async fn set_in_vain(
+    daemon: &Daemon,
+    destination: &KafkaCluster,
+    topic: &str,
+    key: &str,
+    entries: &[(&str, Option<&str>)],
+) {
+    let put_right = || {
+        let lines = daemon.log_lines_with(&["topic configs copied from the source", topic, key]);
+        lines.len()
+    };
+    let before = put_right();
+    let of = ConfigOf::Topic(topic.to_owned());
+    destination.ask_config(&of, entries).await;
+    poll_until("it is put right", async || {
+        let now = put_right();
+        (now > before)
+            .then_some(())
+            .ok_or_else(|| format!("{key}: said {now} times"))
+    })
+    .await;
+}
+
+async fn configs(cluster: &KafkaCluster, topic: &str) -> BTreeMap<String, String> {
+    let of = ConfigOf::Topic(topic.to_owned());
+    cluster.describe_config(&of).await
+}
+
+/// Waits until a topic has these values in force.
+pub(crate) async fn wait_has(cluster: &KafkaCluster, topic: &str, wanted: &[(&str, &str)]) {
+    poll_until(&format!("{topic} has {wanted:?}"), async || {
+        let found = configs(cluster, topic).await;
+        let mut other = wanted.iter().filter(|(key, value)| found[*key] != *value);
+        match other.next() {
+            None => Ok(()),
+            Some((key, _)) => Err(format!("{key}={}", found[*key])),
+        }
+    })
+    .await;
+}
+
+/// What a topic that is stopped or paused has must stay so: a topic that is mirrored has followed meanwhile, by this key.
+async fn follows(source: &KafkaCluster, destination: &KafkaCluster, topic: &str, value: &str) {
+    set(source, topic, &[("segment.ms", Some(value))]).await;
+    wait_has(destination, topic, &[("segment.ms", value)]).await;
+}
+
+async fn operator(daemon: &mut Daemon, command: &str, topic: &str) {
+    let mut arguments = vec![command, "--mirror", "test", "--topics", topic];
+    if command == "stop" {
+        arguments.push("--yes");
+    }
+    done(daemon, &arguments).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_key_that_the_destination_does_not_know_blocks_nothing_and_is_said_once() {
+    let turn = proxied_pair().await;
+    let (source, destination) = (turn.source, turn.destination);
+    let (odd, plain) = (unique("topic-odd"), unique("topic-plain"));
+    for topic in [&odd, &plain] {
+        let own = [("retention.ms", "1000000"), ("segment.ms", "7654321")];
+        source.create_topic(topic, 1, 1, &own).await;
+        produce(source, topic, 0, &records(1, 20)).await;
+    }
+    let with_vendors = odd.clone();
+    let replace = on_answer(move |answer: &mut DescribeConfigsResponse| {
+        let topics = answer.results.iter_mut();
+        for topic in topics.filter(|topic| *topic.resource_name == *with_vendors) {
+            let vendors = DescribeConfigsResourceResult::default()
+                .with_name(StrBytes::from_static_str("vendor.setting"))
+                .with_value(Some(StrBytes::from_static_str("1")))
+                .with_config_source(1);
+            topic.configs.push(vendors);
+        }
+    });
+    source
+        .proxy()
+        .add(Rule::on(DESCRIBE_CONFIGS, Action::ReplaceAnswer(replace)));
+    let mut daemon = start(source, destination, &[&odd, &plain]);
+
+    // It is created, with all the rest, and copied.
+    arrives(source, destination, &[&odd, &plain]).await;
+    for topic in [&odd, &plain] {
+        wait_has(destination, topic, &[("segment.ms", "7654321")]).await;
+    }
+    let refused = "truemirror_config_keys_refused";
+    let wait_refused = async |daemon: &mut Daemon, wanted: f64| {
+        poll_until("refused keys are counted", async || {
+            let found = daemon.metric_sum(refused, &[("mirror", "test")]).await;
+            (found == wanted)
+                .then_some(())
+                .ok_or_else(|| found.to_string())
+        })
+        .await;
+    };
+    wait_refused(&mut daemon, 1.0).await;
+    // So are changes, of this topic and of the other one.
+    set(source, &odd, &[("segment.bytes", Some("1048576"))]).await;
+    wait_has(destination, &odd, &[("segment.bytes", "1048576")]).await;
+    follows(source, destination, &plain, "8765432").await;
+    produce(source, &odd, 0, &records(2, 20)).await;
+    arrives(source, destination, &[&odd]).await;
+
+    // It is not asked again and again, once a round has begun that sees what was changed last.
+    let rounds = async |daemon: &mut Daemon, more: f64| {
+        let rounds = "truemirror_sync_failures_total";
+        let before = daemon.metric_sum(rounds, &[("task", "configs")]).await;
+        poll_until("more rounds", async || {
+            let now = daemon.metric_sum(rounds, &[("task", "configs")]).await;
+            (now >= before + more)
+                .then_some(())
+                .ok_or_else(|| now.to_string())
+        })
+        .await;
+    };
+    rounds(&mut daemon, 2.0).await;
+    destination.proxy().reset_counts();
+    rounds(&mut daemon, 3.0).await;
+    assert_eq!(destination.proxy().requests(INCREMENTAL_ALTER_CONFIGS), 0);
+    let lines = daemon.warnings();
+    let [line] = &*lines else {
+        panic!("{lines:#?}");
+    };
+    for part in [&*odd, "vendor.setting", "value=\"1\"", "config_exclude"] {
+        assert!(line.contains(part), "{part} in {line}");
+    }
+    let shown = done(&mut daemon, &["describe", "--mirror", "test"]).await;
+    assert!(
+        shown.contains(&format!("vendor.setting=1 of topic {odd}")),
+        "{shown}"
+    );
+
+    // What was held is applied, too, and nobody is told any more what was refused.
+    for topic in [&plain, &odd] {
+        operator(&mut daemon, "stop", topic).await;
+        wait_in(&mut daemon, topic, 0, "STOPPED").await;
+        wait_has(destination, topic, &[("retention.ms", "1000000")]).await;
+    }
+    wait_refused(&mut daemon, 0.0).await;
+    let shown = done(&mut daemon, &["describe", "--mirror", "test"]).await;
+    assert!(!shown.contains("vendor.setting"), "{shown}");
+    end(&mut daemon).await;
+}
+
+/// Refuses whatever request names this value, in the name of the topic.
+fn refused_value(topic: &str, value: &'static str) -> Action {
+    let result = AlterConfigsResourceResponse::default()
+        .with_error_code(POLICY_VIOLATION)
+        .with_resource_type(2)
+        .with_resource_name(StrBytes::from_string(topic.to_owned()));
+    let refusal = IncrementalAlterConfigsResponse::default().with_responses(vec![result]);
+    Action::AnswerItself(Arc::new(move |request| {
+        position(request, value.as_bytes())?;
+        let version = i16::from_be_bytes([request[2], request[3]]);
+        let header_version = IncrementalAlterConfigsResponse::header_version(version);
+        let mut answer = BytesMut::from(&request[4..8]);
+        if header_version > 0 {
+            // No tagged fields.
+            answer.extend([0]);
+        }
+        refusal.encode(&mut answer, version).unwrap();
+        Some(answer.to_vec())
+    }))
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_config_that_is_refused_at_the_end_takes_no_other_back_from_the_topics_owner() {
+    let turn = proxied_pair().await;
+    let (source, destination) = (turn.source, turn.destination);
+    let [topic, group] = ["given-back", "given-back-g"].map(unique);
+    let own = [("retention.ms", "98765432"), ("compression.type", "gzip")];
+    source.create_topic(&topic, 1, 1, &own).await;
+    produce(source, &topic, 0, &records(1, 50)).await;
+    let extra = format!("[mirror.groups]\ninterval = \"1h\"\ninclude = [\"{group}\"]\n");
+    let (from, to) = (source.bootstrap(), destination.bootstrap());
+    let mut daemon = Daemon::start(&config(&from, &to, &[&topic], &extra));
+    arrives(source, destination, &[&topic]).await;
+    commit(source, &group, &[(&topic, 0, 15)], "").await;
+    let refused = refused_value(&topic, "98765432");
+    destination
+        .proxy()
+        .add(Rule::on(INCREMENTAL_ALTER_CONFIGS, refused));
+    operator(&mut daemon, "stop", &topic).await;
+    daemon
+        .wait_logged(&["WARN", "refuses retention.ms=98765432", &topic])
+        .await;
+    wait_in(&mut daemon, &topic, 0, "STOPPED").await;
+    wait_has(destination, &topic, &[("compression.type", "gzip")]).await;
+    assert_eq!(offset(destination, &group, &topic, 0).await, Some(15));
+
+    // From here on it is its owner's, who also ends what is tried again.
+    commit(source, &group, &[(&topic, 0, 40)], "").await;
+    let by_hand = [("compression.type", "lz4"), ("retention.ms", "5000000")];
+    set(
+        destination,
+        &topic,
+        &by_hand.map(|(key, value)| (key, Some(value))),
+    )
+    .await;
+    delete_when_restored(&mut daemon).await;
+    wait_has(destination, &topic, &by_hand).await;
+    assert_eq!(offset(destination, &group, &topic, 0).await, Some(15));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_excluded_config_keeps_the_destinations_own_value() {
+    let (source, destination) = shared_pair().await;
+    let (new, old) = (unique("topic-new"), unique("topic-old"));
+    let own = [
+        ("max.message.bytes", "2000000"),
+        ("retention.ms", "300000"),
+        ("segment.ms", "7654321"),
+    ];
+    for topic in [&new, &old] {
+        source.create_topic(topic, 1, 1, &own).await;
+        produce(source, topic, 0, &records(1, 20)).await;
+    }
+    let kept = [("retention.ms", "123456789"), ("flush.messages", "77")];
+    destination.create_topic(&old, 1, 1, &kept).await;
+    let (from, to) = (source.bootstrap(), destination.bootstrap());
+    let text = config(&from, &to, &[&new, &old], "");
+    let excluding = "config_exclude = [\"retention.ms\", \"max.*\", \"flush.*\"]\ninclude = ";
+    let mut daemon = Daemon::start(&text.replacen("include = ", excluding, 1));
+    arrives(source, destination, &[&new, &old]).await;
+    for topic in [&new, &old] {
+        // While it is mirrored nothing of it may be deleted or refused.
+        let held = [
+            ("max.message.bytes", "2000000"),
+            ("retention.ms", "-1"),
+            ("segment.ms", "7654321"),
+        ];
+        wait_has(destination, topic, &held).await;
+    }
+    set(source, &new, &[("retention.ms", Some("400000"))]).await;
+    set(source, &old, &[("flush.messages", Some("5"))]).await;
+    follows(source, destination, &new, "8765432").await;
+    follows(source, destination, &old, "8765432").await;
+    for topic in [&new, &old] {
+        operator(&mut daemon, "stop", topic).await;
+        wait_in(&mut daemon, topic, 0, "STOPPED").await;
+    }
+    for topic in [&new, &old] {
+        let max = [("max.message.bytes", default_of("max.message.bytes"))];
+        wait_has(destination, topic, &max).await;
+    }
+    let retention = [("retention.ms", default_of("retention.ms"))];
+    wait_has(destination, &new, &retention).await;
+    wait_has(destination, &old, &kept).await;
+    end(&mut daemon).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn configs_follow_the_source_without_a_word_but_for_those_of_another_cluster() {
+    let (source, destination) = shared_pair().await;
+    let topic = unique("topic");
+    let own = [("min.insync.replicas", "2"), ("segment.ms", "7654321")];
+    source.create_topic(&topic, 1, 1, &own).await;
+    let mut daemon = start(source, destination, &[&topic]);
+    let first = [
+        ("segment.ms", "7654321"),
+        ("min.insync.replicas", default_of("min.insync.replicas")),
+    ];
+    wait_in(&mut daemon, &topic, 0, "MIRRORING").await;
+    wait_has(destination, &topic, &first).await;
+    // Set by hand: what the source does not have goes, what is excluded stays.
+    let by_hand = [
+        ("flush.messages", Some("5")),
+        ("unclean.leader.election.enable", Some("true")),
+    ];
+    set_in_vain(&daemon, destination, &topic, "flush.messages", &by_hand).await;
+    // One is added, one is changed.
+    let changes = [
+        ("segment.ms", Some("8765432")),
+        ("segment.bytes", Some("1048576")),
+    ];
+    set(source, &topic, &changes).await;
+    let all = [
+        ("segment.ms", "8765432"),
+        ("segment.bytes", "1048576"),
+        ("flush.messages", default_of("flush.messages")),
+        ("unclean.leader.election.enable", "true"),
+        ("min.insync.replicas", default_of("min.insync.replicas")),
+    ];
+    wait_has(destination, &topic, &all).await;
+    // Both are removed.
+    set(
+        source,
+        &topic,
+        &[("segment.ms", None), ("segment.bytes", None)],
+    )
+    .await;
+    let defaults = ["segment.ms", "segment.bytes"].map(|key| (key, default_of(key)));
+    wait_has(destination, &topic, &defaults).await;
+    // What somebody changes at the destination is put right.
+    let by_hand = [("segment.ms", Some("1")), ("retention.ms", Some("5"))];
+    set_in_vain(&daemon, destination, &topic, "segment.ms", &by_hand).await;
+    wait_has(destination, &topic, &defaults).await;
+    wait_has(destination, &topic, &[("retention.ms", "-1")]).await;
+    let lines = daemon.warnings();
+    assert!(lines.is_empty(), "{lines:#?}");
+    end(&mut daemon).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_held_config_that_changes_at_the_source_is_in_force_once_the_topic_is_stopped() {
+    let (source, destination) = shared_pair().await;
+    let topic = unique("held-changes");
+    let own = [
+        ("retention.ms", "86400000"),
+        ("retention.bytes", "1000000000"),
+    ];
+    source.create_topic(&topic, 1, 1, &own).await;
+    produce(source, &topic, 0, &records(1, 20)).await;
+    let mut daemon = start(source, destination, &[&topic]);
+    arrives(source, destination, &[&topic]).await;
+    let changes = [
+        ("retention.ms", Some("123456789")),
+        ("retention.bytes", None),
+        ("max.message.bytes", Some("4000000")),
+        ("cleanup.policy", Some("compact")),
+        ("compression.type", Some("gzip")),
+    ];
+    set(source, &topic, &changes).await;
+    // What is held by another value now is, and the records follow.
+    let held = [
+        ("retention.ms", "-1"),
+        ("retention.bytes", "-1"),
+        ("max.message.bytes", "4000000"),
+        ("cleanup.policy", "compact,delete"),
+        ("compression.type", "producer"),
+    ];
+    wait_has(destination, &topic, &held).await;
+    let large = TestRecord {
+        value: Some((0..3_000_000).map(|_| rand::random()).collect()),
+        ..TestRecord::new("large", "")
+    };
+    produce(source, &topic, 0, &[large]).await;
+    arrives(source, destination, &[&topic]).await;
+    follows(source, destination, &topic, "7654321").await;
+    operator(&mut daemon, "stop", &topic).await;
+    wait_in(&mut daemon, &topic, 0, "STOPPED").await;
+    let restored = [
+        ("retention.ms", "123456789"),
+        ("retention.bytes", "-1"),
+        ("max.message.bytes", "4000000"),
+        ("cleanup.policy", "compact"),
+        ("compression.type", "gzip"),
+    ];
+    wait_has(destination, &topic, &restored).await;
+    end(&mut daemon).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn what_is_said_of_a_topic_made_anew_under_the_name_is_not_taken_for_the_mirrored_one() {
+    let turn = proxied_pair().await;
+    let (source, destination) = (turn.source, turn.destination);
+    let [topic, beside, group] = ["anew", "beside", "anew-g"].map(unique);
+    let own = [("retention.ms", "86400000"), ("segment.ms", "7654321")];
+    for topic in [&topic, &beside] {
+        source.create_topic(topic, 1, 1, &own).await;
+    }
+    produce(source, &topic, 0, &records(1, 20)).await;
+    commit(source, &group, &[(&topic, 0, 15)], "").await;
+    let extra = format!("[mirror.groups]\ninterval = \"200ms\"\ninclude = [\"{group}\"]\n");
+    let (from, to) = (source.bootstrap(), destination.bootstrap());
+    let mut daemon = Daemon::start(&config(&from, &to, &[&topic], &extra));
+    arrives(source, destination, &[&topic]).await;
+    wait_offset(destination, &group, &topic, 15).await;
+
+    // Listings of all topics lag behind: they have the mirrored one as it was.
+    let first = Arc::new(OnceLock::new());
+    let (seen, mirrored) = (Arc::clone(&first), topic.clone());
+    let lag = on_answer(move |answer: &mut MetadataResponse| {
+        let place = |name: &str| {
+            let mut names = answer.topics.iter().map(|topic| topic.name.as_ref());
+            names.position(|found| found.is_some_and(|found| ***found == *name))
+        };
+        if place(&beside).is_some() {
+            let found = place(&mirrored).map(|place| answer.topics.remove(place));
+            let first: &MetadataResponseTopic = seen.get_or_init(|| found.unwrap());
+            answer.topics.push(first.clone());
+        }
+    });
+    let proxy = source.proxy();
+    proxy.add(Rule::on(METADATA, Action::ReplaceAnswer(lag)));
+    poll_until("a listing", async || {
+        first.get().map(|_| ()).ok_or_else(|| "none".to_owned())
+    })
+    .await;
+    source.delete_topic(&topic).await;
+    source.create_topic(&topic, 1, 1, &[]).await;
+    commit(source, &group, &[(&topic, 0, 3)], "").await;
+    wait_rounds(&mut daemon, "configs", 2).await;
+    wait_rounds(&mut daemon, "groups", 2).await;
+    let still = [("retention.ms", "-1"), ("segment.ms", "7654321")];
+    wait_has(destination, &topic, &still).await;
+    assert_eq!(offset(destination, &group, &topic, 0).await, Some(15));
+
+    proxy.clear();
+    wait_failed(&mut daemon, &topic, 0, &["topic id changed"]).await;
+    operator(&mut daemon, "stop", &topic).await;
+    wait_in(&mut daemon, &topic, 0, "STOPPED").await;
+    wait_has(destination, &topic, &own).await;
+    assert_eq!(offset(destination, &group, &topic, 0).await, Some(15));
+    end(&mut daemon).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn paused_and_stopped_topics_are_left_alone() {
+    let (source, destination) = shared_pair().await;
+    let [live, paused, stopped] =
+        ["live", "paused", "stopped"].map(|name| unique(&format!("alone-{name}")));
+    let own = [("retention.ms", "86400000"), ("segment.ms", "7654321")];
+    for topic in [&live, &paused, &stopped] {
+        source.create_topic(topic, 1, 1, &own).await;
+        produce(source, topic, 0, &records(1, 20)).await;
+    }
+    let mut daemon = start(source, destination, &[&live, &paused, &stopped]);
+    arrives(source, destination, &[&live, &paused, &stopped]).await;
+    operator(&mut daemon, "pause", &paused).await;
+    operator(&mut daemon, "stop", &stopped).await;
+    wait_in(&mut daemon, &paused, 0, "PAUSED").await;
+    wait_in(&mut daemon, &stopped, 0, "STOPPED").await;
+    wait_has(destination, &stopped, &own).await;
+    // From here on it is the destination's.
+    let by_hand = [
+        ("retention.ms", Some("5000000")),
+        ("flush.messages", Some("5")),
+    ];
+    set(destination, &stopped, &by_hand).await;
+    for topic in [&paused, &stopped] {
+        let changes = [("segment.ms", Some("1")), ("retention.ms", Some("6000000"))];
+        set(source, topic, &changes).await;
+    }
+    // Two rounds at least that began after that.
+    follows(source, destination, &live, "1111111").await;
+    follows(source, destination, &live, "2222222").await;
+    let untouched = [
+        ("segment.ms", "7654321"),
+        ("retention.ms", "5000000"),
+        ("flush.messages", "5"),
+    ];
+    let now = configs(destination, &stopped).await;
+    for (key, value) in untouched {
+        assert_eq!(now[key], value, "{key}");
+    }
+    let now = configs(destination, &paused).await;
+    assert_eq!(
+        (&*now["segment.ms"], &*now["retention.ms"]),
+        ("7654321", "-1")
+    );
+    operator(&mut daemon, "resume", &paused).await;
+    wait_has(destination, &paused, &[("segment.ms", "1")]).await;
+    end(&mut daemon).await;
+}

@@ -1,0 +1,99 @@
+//! Topics that exist at the destination: a mirror deletes no stopped topic by itself, and `check` and `plan` name each deletion.
+
+use serde_json::Value;
+
+use crate::support::checker::{CheckOptions, assert_equal};
+use crate::support::daemon::{Daemon, config};
+use crate::support::kafka::{shared_pair, unique};
+use crate::support::operate::{check, done, planned};
+use crate::support::producer::records;
+use crate::support::steps::{arrives, end_of, produce};
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_stopped_topic_is_not_deleted_by_another_mirror_until_an_operator_starts_it_there() {
+    let (source, destination) = shared_pair().await;
+    let topic = unique("promoted");
+    source.create_topic(&topic, 1, 1, &[]).await;
+    produce(source, &topic, 0, &records(1, 20)).await;
+    let policy = "[mirror.policy]\non_divergence = \"recreate\"\n";
+    let (from, to) = (source.bootstrap(), destination.bootstrap());
+    let text = config(&from, &to, &[&topic], policy);
+    let mirror = text.split("[[mirror]]").nth(1).unwrap();
+    let another = mirror.replace("\"test\"", "\"zest\"");
+    let twice = format!("{text}\n[[mirror]]{another}");
+    let mut daemon = Daemon::start(&twice);
+    let has = |mirror: &Value| mirror["partitions"][0]["lag_records"] == 0;
+    let refused = |mirror: &Value, words: &str| mirror["topic_errors"].to_string().contains(words);
+    let status = daemon
+        .wait_until("one has it, the other is refused", |status| {
+            let (a, b) = (&status["mirrors"][0], &status["mirrors"][1]);
+            let words = "mirrors this topic";
+            (has(a) && refused(b, words)) || (has(b) && refused(a, words))
+        })
+        .await;
+    let is_first = has(&status["mirrors"][0]) && !refused(&status["mirrors"][0], "mirrors this");
+    let name = |at: usize| status["mirrors"][at]["name"].as_str().unwrap().to_owned();
+    let (owner, other) = (name(usize::from(!is_first)), name(usize::from(is_first)));
+    let stop = ["stop", "--mirror", &owner, "--topics", &topic, "--yes"];
+    done(&mut daemon, &stop).await;
+    let words = format!("truemirror start --mirror {other} --topics {topic}");
+    daemon
+        .wait_logged(&["topic has its own configs again", &topic])
+        .await;
+    let end = end_of(destination, &topic).await;
+    produce(destination, &topic, 0, &records(2, 7)).await;
+    daemon
+        .wait_until("the other leaves it alone", |status| {
+            let mut mirrors = status["mirrors"].as_array().unwrap().iter();
+            mirrors.any(|mirror| refused(mirror, &words))
+        })
+        .await;
+    assert_eq!(end_of(destination, &topic).await, end + 7);
+    let plan = planned(&twice).await;
+    let refused = plan.iter().find(|row| row["action"] == "refused").unwrap();
+    assert!(refused.to_string().contains(&words), "{plan:#?}");
+    let start = ["start", "--mirror", &other, "--topics", &topic];
+    done(&mut daemon, &start).await;
+    arrives(source, destination, &[&topic]).await;
+    assert_equal(&from, &to, &[&topic], &CheckOptions::default()).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn check_and_plan_name_the_existing_topics_that_would_be_deleted() {
+    let (source, destination) = shared_pair().await;
+    let (empty, other) = (unique("existing-empty"), unique("existing-other"));
+    for topic in [&empty, &other] {
+        source.create_topic(topic, 1, 1, &[]).await;
+        destination.create_topic(topic, 1, 1, &[]).await;
+        produce(source, topic, 0, &records(1, 20)).await;
+    }
+    produce(destination, &other, 0, &records(2, 5)).await;
+    let (from, to) = (source.bootstrap(), destination.bootstrap());
+    for (policy, wanted, checked) in [
+        (
+            "recreate",
+            "recreate",
+            "run will delete the topic and copy it again",
+        ),
+        ("fail", "refused", "do not delete the destination topic"),
+    ] {
+        let policy = format!("[mirror.policy]\non_divergence = \"{policy}\"\n");
+        let text = config(&from, &to, &[&empty, &other], &policy);
+        let file = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(file.path(), &text).unwrap();
+        let (_, printed) = check(file.path(), &[]).await;
+        let mut lines = printed.lines();
+        let named = lines.any(|line| line.contains(&other) && line.contains(checked));
+        assert!(named, "{printed}");
+        let plan = planned(&text).await;
+        let existing = plan.iter().filter(|row| row["what"] == "existing topic");
+        let actions: Vec<_> = existing.map(|row| (&row["name"], &row["action"])).collect();
+        let (empty, other) = (Value::from(&*empty), Value::from(&*other));
+        let (goes_on, wanted) = (Value::from("continue"), Value::from(wanted));
+        assert_eq!(
+            actions,
+            [(&empty, &goes_on), (&other, &wanted)],
+            "{plan:#?}"
+        );
+    }
+}

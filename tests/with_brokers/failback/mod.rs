@@ -1,0 +1,8 @@
+//! The way back: topics that continue, are truncated or are created again, and the rescue of their records.
+
+mod existing_topics;
+mod recreate;
+mod removal;
+pub(crate) mod rescue;
+pub(crate) mod round_trips;
+mod takeover;

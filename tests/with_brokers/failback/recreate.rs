@@ -1,0 +1,578 @@
+//! `on_divergence`: a destination topic that is ahead of its source or differs from it is deleted and mirrored again, or is not,
+//! also where that is a way back after a failover, on real Kafka.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use crate::states::commands::failed_after;
+use crate::support::checker::read_all;
+use crate::support::daemon::{Daemon, config, member};
+use crate::support::kafka::{ConfigOf, KafkaCluster, shared_pair, unique};
+use crate::support::operate::done;
+use crate::support::pairs::proxied_pair;
+use crate::support::poll_until;
+use crate::support::producer::{Load, records};
+use crate::support::proxy::{Action, Rule};
+use crate::support::segments::batches;
+use crate::support::status::{
+    count, is_in, partitions, reason, scaled, wait_failed, wait_mirrored,
+};
+use crate::support::steps::{
+    all_ends, arrives, end, end_of, produce, reconfigure, restart, start, trim, wait_in,
+};
+use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
+use kafka_protocol::messages::{MetadataRequest, TopicName};
+use kafka_protocol::protocol::StrBytes;
+use rand::Rng;
+use tokio::time::sleep;
+
+const RECREATE: &str = "[mirror.policy]\non_divergence = \"recreate\"\n";
+
+/// Api key of DeleteTopics.
+const DELETE_TOPICS: i16 = 20;
+
+/// What the one line says that announces a deletion.
+const ANNOUNCED: &str = "copies the topic again from the beginning";
+
+fn start_recreating(source: &KafkaCluster, destination: &KafkaCluster, topics: &[&str]) -> Daemon {
+    Daemon::start(&config(
+        &source.bootstrap(),
+        &destination.bootstrap(),
+        topics,
+        RECREATE,
+    ))
+}
+
+fn load(source: &KafkaCluster, topic: &str, partitions: i32) -> Load {
+    let partitions: Vec<(String, i32)> = (0..partitions).map(|p| (topic.to_owned(), p)).collect();
+    Load::start(&source.bootstrap(), 1_000, &partitions)
+}
+
+fn name(topic: &str) -> TopicName {
+    TopicName(StrBytes::from_string(topic.to_owned()))
+}
+
+/// The id of a topic, in words; `None` while there is none.
+async fn topic_id(cluster: &KafkaCluster, topic: &str) -> Option<String> {
+    let request = MetadataRequest::default()
+        .with_topics(Some(vec![
+            MetadataRequestTopic::default().with_name(Some(name(topic))),
+        ]))
+        .with_allow_auto_topic_creation(false);
+    let answer = cluster.admin(12, &request).await;
+    let found = answer.topics.first().unwrap();
+    (found.error_code == 0).then(|| format!("{:?}", found.topic_id))
+}
+
+/// Lines of the log that announce that a topic is deleted, one for each: it is said again where it is not known whether it was
+/// written down.
+fn deletions(daemon: &Daemon) -> Vec<String> {
+    let deleted = |line: &String| {
+        let id = line.split("deleted_topic_id=").nth(1);
+        let id = id.and_then(|rest| rest.split_whitespace().next());
+        id.expect("the id of the topic").to_owned()
+    };
+    let lines = daemon.log_lines_with(&["WARN", ANNOUNCED]).into_iter();
+    let by_topic: BTreeMap<String, String> = lines.map(|line| (deleted(&line), line)).collect();
+    by_topic.into_values().collect()
+}
+
+/// The same, and errors.
+fn announced(daemon: &Daemon) -> Vec<String> {
+    let mut lines = deletions(daemon);
+    lines.extend(daemon.log_lines_with(&["ERROR"]));
+    lines
+}
+
+async fn topic_command(daemon: &mut Daemon, command: &str, topic: &str) {
+    let mut arguments = vec![command, "--mirror", "test", "--topics", topic];
+    if command == "stop" {
+        arguments.push("--yes");
+    }
+    done(daemon, &arguments).await;
+}
+
+/// Waits until the destination topic has its own `retention.ms`.
+async fn wait_restored(cluster: &KafkaCluster, topic: &str, retention_ms: &str) {
+    poll_until("its configs are its own", async || {
+        let of = ConfigOf::Topic(topic.to_owned());
+        let found = cluster.describe_config(&of).await;
+        match found["retention.ms"].as_str() {
+            found if found == retention_ms => Ok(()),
+            other => Err(other.to_owned()),
+        }
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_foreign_record_goes_with_its_topic_and_all_partitions_flow_again_under_load() {
+    let turn = proxied_pair().await;
+    let (source, destination) = (turn.source, turn.destination);
+    let (topic, other) = (unique("anew"), unique("beside"));
+    source
+        .create_topic(&topic, 3, 1, &[("retention.ms", "86400000")])
+        .await;
+    source.create_topic(&other, 1, 1, &[]).await;
+    produce(source, &other, 0, &records(1, 50)).await;
+    let load = load(source, &topic, 3);
+    let mut daemon = start_recreating(source, destination, &[&topic, &other]);
+    wait_mirrored(&mut daemon, &other, 0).await;
+    daemon
+        .wait_until("all mirror", |status| count(status, "MIRRORING") == 4)
+        .await;
+    let before = [&topic, &other].map(|topic| topic_id(destination, topic));
+    let before = futures::future::join_all(before).await;
+
+    // While it lasts, as long as somebody looks, whoever looks is told why.
+    let proxy = destination.proxy();
+    proxy.add(Rule::on(DELETE_TOPICS, Action::CutRequest));
+    produce(destination, &topic, 1, &records(9, 1)).await;
+    daemon
+        .wait_until("the reason is shown", |status| {
+            is_in(status, &topic, 1, "FAILED")
+                && reason(status, &topic, 1).contains("is to be deleted and mirrored again")
+                && reason(status, &topic, 0).contains("another partition of the topic differs")
+        })
+        .await;
+    proxy.clear();
+    daemon
+        .wait_until("all mirror again", |status| count(status, "MIRRORING") == 4)
+        .await;
+    load.stop().await;
+    arrives(source, destination, &[&topic, &other]).await;
+    let lines = announced(&daemon);
+    assert_eq!(lines.len(), 1, "{lines:#?}");
+    for words in ["mirror=test", "partition=1", "offset=", "by another writer"] {
+        assert!(lines[0].contains(words), "{words} in {}", lines[0]);
+    }
+    assert!(lines[0].contains(&topic), "{}", lines[0]);
+    assert_ne!(topic_id(destination, &topic).await, before[0]);
+    assert_eq!(topic_id(destination, &other).await, before[1]);
+    let held = destination
+        .describe_config(&ConfigOf::Topic(topic.clone()))
+        .await;
+    assert_eq!(held["retention.ms"], "-1", "it is held like any other");
+
+    // What is remembered is about the new one.
+    restart(&mut daemon).await;
+    produce(source, &topic, 1, &records(2, 20)).await;
+    arrives(source, destination, &[&topic]).await;
+    topic_command(&mut daemon, "stop", &topic).await;
+    wait_in(&mut daemon, &topic, 1, "STOPPED").await;
+    wait_restored(destination, &topic, "86400000").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_topic_that_was_there_and_is_another_is_replaced() {
+    let (source, destination) = shared_pair().await;
+    let topic = unique("different");
+    source.create_topic(&topic, 2, 1, &[]).await;
+    destination.create_topic(&topic, 2, 1, &[]).await;
+    produce(source, &topic, 0, &records(1, 100)).await;
+    produce(destination, &topic, 0, &records(2, 30)).await;
+    produce(destination, &topic, 1, &records(3, 5)).await;
+    let mut daemon = start_recreating(source, destination, &[&topic]);
+    wait_mirrored(&mut daemon, &topic, 0).await;
+    arrives(source, destination, &[&topic]).await;
+    let lines = announced(&daemon);
+    assert_eq!(lines.len(), 1, "{lines:#?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn killed_while_it_recreates_it_ends_what_was_begun_and_deletes_no_more_than_that() {
+    let (source, destination) = shared_pair().await;
+    let topic = unique("kills");
+    source.create_topic(&topic, 3, 1, &[]).await;
+    let load = load(source, &topic, 3);
+    let mut daemon = start_recreating(source, destination, &[&topic]);
+    daemon
+        .wait_until("all mirror", |status| count(status, "MIRRORING") == 3)
+        .await;
+    for round in 0..scaled(2, 20) {
+        daemon.kill();
+        let mut ids = BTreeSet::new();
+        ids.extend(topic_id(destination, &topic).await);
+        assert_eq!(ids.len(), 1);
+        produce(destination, &topic, round % 3, &records(9, 1)).await;
+        tokio::select! {
+            () = watch(destination, &topic, &mut ids) => {}
+            // From its start until it mirrors again takes such a process about three seconds.
+            () = async {
+                for _ in 0..6 {
+                    daemon.start_again();
+                    sleep(Duration::from_millis(rand::rng().random_range(300..3_000))).await;
+                    daemon.kill();
+                }
+                daemon.start_again();
+                daemon
+                    .wait_until("all mirror", |status| count(status, "MIRRORING") == 3)
+                    .await;
+            } => {}
+        }
+        ids.extend(topic_id(destination, &topic).await);
+        assert_eq!(
+            ids.len(),
+            2,
+            "round {round}, one deletion was needed: {ids:?}"
+        );
+    }
+    load.stop().await;
+    arrives(source, destination, &[&topic]).await;
+    let failed = daemon.log_lines_with(&["ERROR"]);
+    assert!(failed.is_empty(), "{failed:#?}");
+}
+
+/// Notes every id that a topic has, without end.
+async fn watch(cluster: &KafkaCluster, topic: &str, ids: &mut BTreeSet<String>) {
+    loop {
+        ids.extend(topic_id(cluster, topic).await);
+        sleep(Duration::from_millis(20)).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn two_sidecars_recreate_a_topic_once_whoever_owns_what() {
+    let (source, destination) = shared_pair().await;
+    let topic = unique("two");
+    source.create_topic(&topic, 6, 1, &[]).await;
+    let load = load(source, &topic, 6);
+    let mut sidecars = ["one", "other"].map(|name| {
+        let text = config(
+            &source.bootstrap(),
+            &destination.bootstrap(),
+            &[&topic],
+            RECREATE,
+        );
+        Daemon::start(&member(&text, name, ""))
+    });
+    for daemon in &mut sidecars {
+        daemon
+            .wait_until("half of them mirror", |status| {
+                partitions(status).len() == 3 && count(status, "MIRRORING") == 3
+            })
+            .await;
+    }
+    for partition in [0, 5] {
+        let before = topic_id(destination, &topic).await;
+        produce(destination, &topic, partition, &records(9, 1)).await;
+        poll_until("it is another topic", async || {
+            let now = topic_id(destination, &topic).await;
+            if now.is_some() && now != before {
+                Ok(())
+            } else {
+                Err(format!("{now:?}"))
+            }
+        })
+        .await;
+        for daemon in &mut sidecars {
+            daemon
+                .wait_until("half of them mirror again", |status| {
+                    count(status, "MIRRORING") == 3
+                })
+                .await;
+        }
+    }
+    load.stop().await;
+    arrives(source, destination, &[&topic]).await;
+    let lines: Vec<_> = sidecars.iter().flat_map(announced).collect();
+    assert_eq!(lines.len(), 2, "{lines:#?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_stopped_topic_that_is_started_again_is_recreated_or_failed_as_configured() {
+    let (source, destination) = shared_pair().await;
+    let topic = unique("again");
+    let day = "86400000";
+    source
+        .create_topic(&topic, 2, 1, &[("retention.ms", day)])
+        .await;
+    produce(source, &topic, 0, &records(1, 100)).await;
+    let mut daemon = start(source, destination, &[&topic]);
+    for index in 0..2 {
+        wait_mirrored(&mut daemon, &topic, index).await;
+    }
+    topic_command(&mut daemon, "stop", &topic).await;
+    for index in 0..2 {
+        wait_in(&mut daemon, &topic, index, "STOPPED").await;
+    }
+    wait_restored(destination, &topic, day).await;
+    // Somebody has failed over to it, and the source went on.
+    produce(destination, &topic, 0, &records(2, 10)).await;
+    produce(source, &topic, 0, &records(3, 20)).await;
+    let stopped = all_ends(destination, &topic).await;
+
+    topic_command(&mut daemon, "start", &topic).await;
+    for index in 0..2 {
+        let words = ["on_divergence = \"recreate\"", "truemirror recover"];
+        wait_failed(&mut daemon, &topic, index, &words).await;
+    }
+    assert_eq!(all_ends(destination, &topic).await, stopped);
+    // It is not the source's, so nothing is held.
+    wait_restored(destination, &topic, day).await;
+
+    end(&mut daemon).await;
+    reconfigure(
+        &daemon,
+        "[mirror.source]",
+        &format!("{RECREATE}[mirror.source]"),
+    );
+    daemon.start_again();
+    for index in 0..2 {
+        wait_mirrored(&mut daemon, &topic, index).await;
+    }
+    arrives(source, destination, &[&topic]).await;
+    let lines = deletions(&daemon);
+    assert_eq!(lines.len(), 1, "{lines:#?}");
+
+    // And once more, in one go.
+    topic_command(&mut daemon, "stop", &topic).await;
+    for index in 0..2 {
+        wait_in(&mut daemon, &topic, index, "STOPPED").await;
+    }
+    topic_command(&mut daemon, "start", &topic).await;
+    produce(source, &topic, 1, &records(4, 20)).await;
+    for index in 0..2 {
+        wait_mirrored(&mut daemon, &topic, index).await;
+    }
+    arrives(source, destination, &[&topic]).await;
+    let lines = deletions(&daemon);
+    assert_eq!(lines.len(), 2, "{lines:#?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_paused_topic_is_not_recreated_before_it_is_resumed() {
+    let (source, destination) = shared_pair().await;
+    let (paused, other) = (unique("paused"), unique("other"));
+    for topic in [&paused, &other] {
+        source.create_topic(topic, 1, 1, &[]).await;
+        produce(source, topic, 0, &records(1, 100)).await;
+    }
+    let mut daemon = start(source, destination, &[&paused, &other]);
+    for topic in [&paused, &other] {
+        wait_mirrored(&mut daemon, topic, 0).await;
+        produce(destination, topic, 0, &records(9, 1)).await;
+        produce(source, topic, 0, &records(2, 10)).await;
+        wait_failed(&mut daemon, topic, 0, &["another writer"]).await;
+    }
+    topic_command(&mut daemon, "pause", &paused).await;
+    let before = topic_id(destination, &paused).await;
+    let stood_at = end_of(destination, &paused).await;
+    end(&mut daemon).await;
+    reconfigure(
+        &daemon,
+        "[mirror.source]",
+        &format!("{RECREATE}[mirror.source]"),
+    );
+    daemon.start_again();
+    wait_mirrored(&mut daemon, &other, 0).await;
+    wait_in(&mut daemon, &paused, 0, "FAILED").await;
+    assert_eq!(topic_id(destination, &paused).await, before);
+    assert_eq!(end_of(destination, &paused).await, stood_at);
+    topic_command(&mut daemon, "resume", &paused).await;
+    wait_mirrored(&mut daemon, &paused, 0).await;
+    arrives(source, destination, &[&paused, &other]).await;
+    let lines = deletions(&daemon);
+    assert_eq!(lines.len(), 2, "{lines:#?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn what_could_not_be_mirrored_from_nothing_is_not_deleted() {
+    let (source, destination) = shared_pair().await;
+    let (topic, other) = (unique("late"), unique("other"));
+    for topic in [&topic, &other] {
+        source.create_topic(topic, 2, 1, &[]).await;
+        produce(source, topic, 0, &records(1, 100)).await;
+    }
+    let mut daemon = Daemon::start(&config(
+        &source.bootstrap(),
+        &destination.bootstrap(),
+        &[&topic, &other],
+        &format!("{RECREATE}[mirror.fill]\nprefix_limit = 49\n"),
+    ));
+    wait_mirrored(&mut daemon, &topic, 0).await;
+    trim(source, &topic, 50).await;
+    let before = topic_id(destination, &topic).await;
+    // The partition that differs is another than the one whose beginning is gone.
+    produce(destination, &topic, 1, &records(9, 1)).await;
+    produce(source, &topic, 1, &records(2, 10)).await;
+    let words = [
+        "another writer",
+        "partition 0 of the source starts at offset 50",
+        "prefix_limit",
+    ];
+    wait_failed(&mut daemon, &topic, 1, &words).await;
+    restart(&mut daemon).await;
+    wait_failed(&mut daemon, &topic, 1, &words).await;
+    // Whoever recreates goes on with others.
+    produce(destination, &other, 1, &records(9, 1)).await;
+    produce(source, &other, 1, &records(2, 10)).await;
+    arrives(source, destination, &[&other]).await;
+    assert_eq!(topic_id(destination, &topic).await, before);
+    let lines = daemon.log_lines_with(&["ERROR", "cannot be recreated"]);
+    assert_eq!(lines.len(), 1, "{lines:#?}");
+    let lines = daemon.log_lines_with(&["WARN", ANNOUNCED, &topic]);
+    assert!(lines.is_empty(), "{lines:#?}");
+    // The neighbours go on.
+    produce(source, &topic, 0, &records(3, 10)).await;
+    poll_until("partition 0 flows", async || {
+        let ends = all_ends(destination, &topic).await;
+        if ends[&0] == 110 {
+            Ok(())
+        } else {
+            Err(format!("{ends:?}"))
+        }
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_topic_that_begins_above_0_is_recreated_with_its_beginning_filled() {
+    let (source, destination) = shared_pair().await;
+    let topic = unique("begins");
+    source.create_topic(&topic, 2, 1, &[]).await;
+    for partition in [0, 1] {
+        produce(source, &topic, partition, &records(1, 100)).await;
+    }
+    let mut daemon = start_recreating(source, destination, &[&topic]);
+    wait_mirrored(&mut daemon, &topic, 0).await;
+    trim(source, &topic, 50).await;
+    let before = topic_id(destination, &topic).await;
+    produce(destination, &topic, 1, &records(9, 1)).await;
+    produce(source, &topic, 1, &records(2, 10)).await;
+    arrives(source, destination, &[&topic]).await;
+    assert_ne!(topic_id(destination, &topic).await, before);
+}
+
+// ---- back again after a failover
+
+/// A topic that is created later.
+fn later(topic: &str) -> String {
+    format!("{topic}-later")
+}
+
+/// Mirrors the topic, and that one alone, back from `b` to `a`, and knows by which name the other side keeps its states.
+fn start_back(b: &KafkaCluster, a: &KafkaCluster, topic: &str, extra: &str) -> Daemon {
+    let later = later(topic);
+    let text = config(&b.bootstrap(), &a.bootstrap(), &[topic, &later], extra);
+    Daemon::start(&text.replace(&format!(", \"{later}\""), ""))
+}
+
+/// Returns after the daemon that was stopped has looked at all topics of both clusters once more, and has nothing to complain of.
+async fn looks_content(daemon: &mut Daemon, a: &KafkaCluster, b: &KafkaCluster, topic: &str) {
+    let later = later(topic);
+    a.create_topic(&later, 1, 1, &[]).await;
+    produce(a, &later, 0, &records(7, 3)).await;
+    wait_mirrored(daemon, &later, 0).await;
+    arrives(a, b, &[&later]).await;
+    wait_in(daemon, topic, 0, "STOPPED").await;
+    for level in ["WARN", "ERROR"] {
+        let mut lines = daemon.log_lines_with(&[level, topic]);
+        // The stop itself has warned of the records that it left behind.
+        lines.retain(|line| !line.contains("missing_offsets=5"));
+        assert!(lines.is_empty(), "{lines:#?}");
+    }
+}
+
+/// A topic of cluster `a` that was failed over to `b`: ten records are in both, `a` has five more that were never copied, `b` five of
+/// its own behind the record that a stop leaves. With the daemon that did it.
+async fn failed_over(a: &KafkaCluster, b: &KafkaCluster, topic: &str) -> Daemon {
+    a.create_topic(topic, 1, 1, &[("retention.ms", "86400000")])
+        .await;
+    produce(a, topic, 0, &records(1, 10)).await;
+    let mut daemon = start(a, b, &[topic, &later(topic)]);
+    wait_mirrored(&mut daemon, topic, 0).await;
+    topic_command(&mut daemon, "pause", topic).await;
+    wait_in(&mut daemon, topic, 0, "PAUSED").await;
+    produce(a, topic, 0, &records(2, 5)).await;
+    topic_command(&mut daemon, "stop", topic).await;
+    wait_in(&mut daemon, topic, 0, "STOPPED").await;
+    produce(b, topic, 0, &records(3, 5)).await;
+    assert_eq!((end_of(a, topic).await, end_of(b, topic).await), (15, 16));
+    daemon
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_failback_to_a_log_with_a_tail_that_was_never_copied_is_refused_and_mixes_nothing() {
+    let (a, b) = shared_pair().await;
+    let topic = unique("topic");
+    let mut there = failed_over(a, b, &topic).await;
+    let of_topic = ConfigOf::Topic(topic.clone());
+    let before = (
+        batches(a, &topic, 0).await,
+        a.describe_config(&of_topic).await,
+    );
+    let mut back = start_back(b, a, &topic, "");
+    let words = ["differ at offset 10:", "on_divergence = \"recreate\""];
+    wait_failed(&mut back, &topic, 0, &words).await;
+    // Nor is it when it is looked at once more.
+    failed_after(&mut back, &topic, 0).await;
+    let failures = "truemirror_failures_total";
+    let found = back.metric_sum(failures, &[]).await;
+    topic_command(&mut back, "recover", &topic).await;
+    poll_until("it is compared anew", async || {
+        let now = back.metric_sum(failures, &[]).await;
+        (now > found).then_some(()).ok_or_else(|| now.to_string())
+    })
+    .await;
+    wait_failed(&mut back, &topic, 0, &words).await;
+    end(&mut back).await;
+    let after = (
+        batches(a, &topic, 0).await,
+        a.describe_config(&of_topic).await,
+    );
+    assert_eq!(after, before);
+    assert_eq!(end_of(b, &topic).await, 16);
+    looks_content(&mut there, a, b, &topic).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_failback_that_may_recreate_says_what_goes_and_brings_what_is_new() {
+    let (a, b) = shared_pair().await;
+    let topic = unique("topic-anew");
+    let mut there = failed_over(a, b, &topic).await;
+    let before = topic_id(a, &topic).await;
+    let mut back = start_back(b, a, &topic, RECREATE);
+    wait_mirrored(&mut back, &topic, 0).await;
+    arrives(b, a, &[&topic]).await;
+    let seen = read_all(&a.bootstrap(), &topic, "read_uncommitted").await;
+    assert_eq!(seen.len(), 15);
+    assert_ne!(topic_id(a, &topic).await, before);
+    let lines = announced(&back);
+    assert_eq!(lines.len(), 1, "{lines:#?}");
+    assert!(lines[0].contains("offset=10"), "{}", lines[0]);
+    // Whoever stopped is not concerned, and what comes next goes one way.
+    looks_content(&mut there, a, b, &topic).await;
+    produce(b, &topic, 0, &records(4, 5)).await;
+    arrives(b, a, &[&topic]).await;
+
+    // And there once more: which topic it is at the source does not matter to one that was stopped, what is in it does.
+    topic_command(&mut back, "stop", &topic).await;
+    wait_in(&mut back, &topic, 0, "STOPPED").await;
+    let before = topic_id(b, &topic).await;
+    topic_command(&mut there, "start", &topic).await;
+    wait_mirrored(&mut there, &topic, 0).await;
+    arrives(a, b, &[&topic]).await;
+    assert_eq!(topic_id(b, &topic).await, before);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_failback_after_a_stop_that_brought_everything_goes_on_where_the_log_ends() {
+    let (a, b) = shared_pair().await;
+    let topic = unique("topic-planned");
+    a.create_topic(&topic, 1, 1, &[]).await;
+    produce(a, &topic, 0, &records(1, 15)).await;
+    let mut there = start(a, b, &[&topic, &later(&topic)]);
+    wait_mirrored(&mut there, &topic, 0).await;
+    topic_command(&mut there, "stop", &topic).await;
+    wait_in(&mut there, &topic, 0, "STOPPED").await;
+    produce(b, &topic, 0, &records(3, 5)).await;
+    let before = (topic_id(a, &topic).await, batches(a, &topic, 0).await);
+    let mut back = start_back(b, a, &topic, "");
+    wait_mirrored(&mut back, &topic, 0).await;
+    arrives(b, a, &[&topic]).await;
+    assert_eq!(end_of(a, &topic).await, 21);
+    assert_eq!(topic_id(a, &topic).await, before.0);
+    assert!(batches(a, &topic, 0).await.starts_with(&before.1));
+    looks_content(&mut there, a, b, &topic).await;
+}

@@ -1,0 +1,321 @@
+//! Nothing is destroyed by surprise: a deletion is shown before it happens, rests on facts that were read again, and waits until every later
+//! step is allowed.
+
+use std::process::Command;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::{Bytes, BytesMut};
+use kafka_protocol::messages::create_topics_response::CreatableTopicResult;
+use kafka_protocol::messages::{
+    CreateTopicsRequest, CreateTopicsResponse, RequestHeader, ResponseHeader,
+};
+use kafka_protocol::protocol::{Decodable, Encodable};
+use serde_json::{Value, json};
+use truemirror::domain::state::PartitionState;
+use truemirror::domain::types::TopicId;
+use truemirror::kafka::cluster::{Cluster, ClusterOptions, Side, Topics};
+use truemirror::kafka::peer::Peers;
+use truemirror::wire::mirror_rpc::{
+    WriteMirrorStatesPartition, WriteMirrorStatesRequest, WriteMirrorStatesTopic,
+};
+
+use crate::commands::init::TYPIST;
+use crate::failback::rescue::{rescue_topics, restored};
+use crate::security::acls::{
+    self, ALL, ALLOW, CLUSTER, DENY, GROUP, LITERAL, PREFIXED, TOPIC, rule,
+};
+use crate::support::daemon::{Daemon, config, state_topic};
+use crate::support::kafka::{ConfigOf, KafkaCluster, shared_pair, unique};
+use crate::support::operate::{check, done, planned, text};
+use crate::support::pairs::proxied_pair;
+use crate::support::producer::{Producer, ProducerOptions, TestRecord, records};
+use crate::support::proxy::{Action, Rule};
+use crate::support::security::{PASSWORD, secret_file};
+use crate::support::status::{wait_failed, wait_mirrored};
+use crate::support::steps::{arrives, end_of, produce, stop_and_time, wait_in};
+
+const RECREATE: &str = "[mirror.policy]\non_divergence = \"recreate\"\n";
+const WAITS: &str = "truemirror waits at an obstacle";
+
+fn recreating(source: &KafkaCluster, destination: &KafkaCluster, topic: &str) -> String {
+    config(
+        &source.bootstrap(),
+        &destination.bootstrap(),
+        &[topic],
+        RECREATE,
+    )
+}
+
+async fn topic_id(cluster: &KafkaCluster, topic: &str) -> TopicId {
+    let options = ClusterOptions::new(Side::Destination, vec![cluster.direct_bootstrap()]);
+    let topics = Topics::Named(vec![topic.into()]);
+    let metadata = Cluster::new(options).unwrap().refresh(topics).await;
+    metadata.unwrap().topic_id(topic)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn nothing_is_deleted_before_every_later_step_is_allowed() {
+    const CREATE: i8 = 5;
+    const CLUSTER_ACTION: i8 = 9;
+    let turn = acls::guarded_pair().await;
+    let (source, destination) = (turn.source, turn.destination);
+    let topic = unique("later-steps");
+    for cluster in [source, destination] {
+        cluster.create_topic(&topic, 1, 1, &[]).await;
+    }
+    let options = ProducerOptions::default().transactional(&topic);
+    let producer = Producer::new(&source.direct_bootstrap(), &options).await;
+    producer.begin().await;
+    producer.produce(&topic, 0, &records(1, 10)).await;
+    producer.commit().await;
+    produce(destination, &topic, 0, &records(2, 3)).await;
+    let before = topic_id(destination, &topic).await;
+    let allow = |resource, operation| rule(resource, "mirror", "*", operation, ALLOW);
+    let (state, prefix) = (state_topic(&[&topic]), format!("{topic}.diverged."));
+    let no_create = rule((TOPIC, &topic, LITERAL), "mirror", "*", CREATE, DENY);
+    let rules = [
+        allow((TOPIC, &topic, LITERAL), ALL),
+        allow((TOPIC, &state, LITERAL), ALL),
+        allow((GROUP, "*", LITERAL), ALL),
+        no_create.clone(),
+    ];
+    acls::create(destination, &rules).await;
+    let file = secret_file(destination.directory(), PASSWORD);
+    let mut daemon = Daemon::start(&format!(
+        "{}[destination.security]\nprotocol = \"SASL_PLAINTEXT\"\nsasl_mechanism = \"PLAIN\"\nusername = \"mirror\"\npassword_file = {file:?}\n",
+        recreating(source, destination, &topic)
+    ));
+    let grants_create = format!("--operation Create --topic {topic}");
+    wait_failed(&mut daemon, &topic, 0, &[WAITS, &grants_create]).await;
+    let (code, printed) = check(&daemon.config_file(), &["--json"]).await;
+    assert_eq!(code, Some(1), "{printed}");
+    for words in [
+        "could not recreate",
+        "run removes none of 3 records",
+        &grants_create,
+        &prefix,
+    ] {
+        assert!(printed.contains(words), "{words} in {printed}");
+    }
+
+    acls::delete(destination, Some(&no_create)).await;
+    let reason = wait_failed(&mut daemon, &topic, 0, &[WAITS, "control records"]).await;
+    assert!(!reason.contains(&grants_create), "{reason}");
+
+    acls::create(
+        destination,
+        &[allow((CLUSTER, "kafka-cluster", LITERAL), CLUSTER_ACTION)],
+    )
+    .await;
+    wait_failed(&mut daemon, &topic, 0, &[WAITS, "not saved yet", &prefix]).await;
+    assert_eq!(topic_id(destination, &topic).await, before);
+
+    acls::create(destination, &[allow((TOPIC, &prefix, PREFIXED), ALL)]).await;
+    wait_mirrored(&mut daemon, &topic, 0).await;
+    assert_eq!(end_of(destination, &topic).await, 11);
+    let saved = rescue_topics(destination, &topic).await;
+    assert_eq!(restored(destination, &saved[0]).await.len(), 3);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_topic_that_could_not_get_its_replicas_is_not_deleted() {
+    let (source, destination) = shared_pair().await;
+    let topic = unique("replicas");
+    for (cluster, seed) in [(source, 1), (destination, 2)] {
+        cluster.create_topic(&topic, 1, 1, &[]).await;
+        produce(cluster, &topic, 0, &records(seed, 3)).await;
+    }
+    let before = topic_id(destination, &topic).await;
+    let text = recreating(source, destination, &topic) + "rescue = false\n";
+    let text = text.replace("[mirror.topics]", "[mirror.topics]\nreplication_factor = 2");
+    let mut daemon = Daemon::start(&text);
+    wait_failed(
+        &mut daemon,
+        &topic,
+        0,
+        &[WAITS, "INVALID_REPLICATION_FACTOR"],
+    )
+    .await;
+    assert_eq!(topic_id(destination, &topic).await, before);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn start_and_resume_show_a_deletion_and_ask_at_a_terminal() {
+    let (source, destination) = shared_pair().await;
+    let topic = unique("announced");
+    source.create_topic(&topic, 1, 1, &[]).await;
+    produce(source, &topic, 0, &records(1, 20)).await;
+    let configuration = recreating(source, destination, &topic);
+    let mut daemon = Daemon::start(&configuration);
+    wait_mirrored(&mut daemon, &topic, 0).await;
+    let command =
+        |name, more: &[&'static str]| [&[name, "--mirror", "test", "--all"], more].concat();
+    let shown = done(&mut daemon, &command("start", &["--dry-run"])).await;
+    assert!(!shown.contains("DELETE"), "{shown}");
+    stop_and_time(&mut daemon, &topic, 1).await;
+    produce(destination, &topic, 0, &records(2, 7)).await;
+    let before = topic_id(destination, &topic).await;
+
+    let shown = done(&mut daemon, &command("start", &["--dry-run"])).await;
+    for words in [
+        "would DELETE the destination topic with 27 records",
+        "only at the destination: 7 records, saved",
+    ] {
+        assert!(shown.contains(words), "{words} in {shown}");
+    }
+    let shown = done(&mut daemon, &command("start", &["--dry-run", "--json"])).await;
+    let removal = &serde_json::from_str::<Value>(&shown).unwrap()[0]["removal"];
+    let found = ["action", "records", "recordsOnlyAtDestination"].map(|key| removal[key].clone());
+    assert_eq!(found, [json!("recreate"), json!(27), json!(7)], "{shown}");
+
+    let server = daemon.addr_of("listener ready").await.to_string();
+    let line = [
+        &[env!("CARGO_BIN_EXE_truemirror")],
+        &command("start", &[])[..],
+        &["--server", &server],
+    ]
+    .concat();
+    let mut typist = Command::new("python3");
+    typist.args([
+        "-c",
+        TYPIST,
+        &line.join("\x1f"),
+        "Type yes to go on: ",
+        "no",
+    ]);
+    let asked = tokio::task::spawn_blocking(move || typist.output().unwrap());
+    let asked = text(&asked.await.unwrap().stdout);
+    for words in [
+        "will DELETE the destination topic with 27 records",
+        "nothing was changed",
+    ] {
+        assert!(asked.contains(words), "{words} in {asked}");
+    }
+    assert_eq!(topic_id(destination, &topic).await, before);
+
+    // A script has no terminal.
+    let shown = done(&mut daemon, &command("start", &[])).await;
+    assert!(
+        shown.contains("will DELETE the destination topic with 27 records"),
+        "{shown}"
+    );
+    wait_mirrored(&mut daemon, &topic, 0).await;
+    arrives(source, destination, &[&topic]).await;
+
+    done(&mut daemon, &command("pause", &[])).await;
+    wait_in(&mut daemon, &topic, 0, "PAUSED").await;
+    produce(destination, &topic, 0, &records(3, 2)).await;
+    let shown = done(&mut daemon, &command("resume", &["--dry-run"])).await;
+    assert!(
+        shown.contains("would DELETE the destination topic with 22 records"),
+        "{shown}"
+    );
+    // A new deployment knows nothing of the pause.
+    let plan = planned(&configuration.replace(&state_topic(&[&topic]), &unique("state"))).await;
+    let row = plan.iter().find(|row| row["action"] == "recreate");
+    let remark = row.unwrap_or_else(|| panic!("{plan:#?}"))["remark"].to_string();
+    assert!(
+        remark.contains("and 22 records") && remark.contains("; 2 records"),
+        "{remark}"
+    );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_healthy_copy_with_an_outdated_difference_is_kept() {
+    let (source, destination) = shared_pair().await;
+    let topic = unique("outdated");
+    source.create_topic(&topic, 1, 1, &[]).await;
+    produce(source, &topic, 0, &records(1, 20)).await;
+    let mut daemon = Daemon::start(&recreating(source, destination, &topic));
+    wait_mirrored(&mut daemon, &topic, 0).await;
+    let before = topic_id(destination, &topic).await;
+    let verdict = WriteMirrorStatesPartition {
+        state: PartitionState::Failed.number(),
+        error_message: Some("records were deleted on the destination".into()),
+        diverged_topic_id: before,
+        diverged_at: 0,
+        retry_attempt: -1,
+        ..WriteMirrorStatesPartition::default()
+    };
+    let request = WriteMirrorStatesRequest {
+        mirror_name: "test".into(),
+        topics: vec![WriteMirrorStatesTopic {
+            name: topic.as_str().into(),
+            partitions: vec![verdict],
+        }],
+        ..WriteMirrorStatesRequest::default()
+    };
+    let address = daemon
+        .addr_of("listener ready")
+        .await
+        .to_string()
+        .parse()
+        .unwrap();
+    Peers::default()
+        .call(&address, &request, Duration::from_secs(10))
+        .await
+        .unwrap();
+    daemon
+        .wait_logged(&["a second comparison does not find"])
+        .await;
+    produce(source, &topic, 0, &records(2, 5)).await;
+    wait_mirrored(&mut daemon, &topic, 0).await;
+    arrives(source, destination, &[&topic]).await;
+    assert_eq!(topic_id(destination, &topic).await, before);
+}
+
+/// Answers CreateTopics as a policy does that allows batches of up to 1,048,588 bytes, Kafka's default.
+fn refuse_large_batches(frame: &[u8]) -> Option<Vec<u8>> {
+    const POLICY_VIOLATION: i16 = 44;
+    let mut frame = Bytes::copy_from_slice(frame);
+    let header = RequestHeader::decode(&mut frame, 2).unwrap();
+    let version = header.request_api_version;
+    let topic = CreateTopicsRequest::decode(&mut frame, version)
+        .unwrap()
+        .topics
+        .remove(0);
+    let limit = topic
+        .configs
+        .iter()
+        .find(|config| config.name.as_str() == "max.message.bytes")?;
+    if limit.value.as_ref()?.parse::<i64>().unwrap() <= 1_048_588 {
+        return None;
+    }
+    let result = CreatableTopicResult::default()
+        .with_name(topic.name)
+        .with_error_code(POLICY_VIOLATION);
+    let mut answer = BytesMut::new();
+    let header = ResponseHeader::default().with_correlation_id(header.correlation_id);
+    header.encode(&mut answer, 1).unwrap();
+    let response = CreateTopicsResponse::default().with_topics(vec![result]);
+    response.encode(&mut answer, version).unwrap();
+    Some(answer.to_vec())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn many_small_records_are_rescued_where_a_policy_limits_batches() {
+    const CREATE_TOPICS: i16 = 19;
+    const COUNT: usize = 15_000;
+    let turn = proxied_pair().await;
+    let (source, destination) = (turn.source, turn.destination);
+    let topic = unique("limited");
+    for cluster in [source, destination] {
+        cluster.create_topic(&topic, 1, 1, &[]).await;
+    }
+    produce(
+        destination,
+        &topic,
+        0,
+        &vec![TestRecord::new("k", "v"); COUNT],
+    )
+    .await;
+    let policy = Action::AnswerItself(Arc::new(refuse_large_batches));
+    destination.proxy().add(Rule::on(CREATE_TOPICS, policy));
+    let mut daemon = Daemon::start(&recreating(source, destination, &topic));
+    wait_mirrored(&mut daemon, &topic, 0).await;
+    let saved = rescue_topics(destination, &topic).await.remove(0);
+    assert_eq!(end_of(destination, &saved).await, COUNT as i64);
+    let configs = destination.describe_config(&ConfigOf::Topic(saved)).await;
+    assert_eq!(configs["max.message.bytes"], "1048588");
+}

@@ -1,0 +1,99 @@
+//! Clusters on which a takeover would be unsafe. truemirror names the obstacle and removes nothing.
+
+use super::*;
+use crate::security::acls::{self, ALLOW, CLUSTER, LITERAL, rule};
+use crate::support::security::{PASSWORD, secret_file, with_sasl};
+use crate::support::status::wait_failed;
+use crate::support::steps::end_of;
+
+/// A new topic that differs from its source stays FAILED with these words, and keeps its records.
+async fn refuses(brokers: &KafkaCluster, configure: impl Fn(String) -> String, words: &str) {
+    let (source, _) = shared_pair().await;
+    let topic = unique("cut-refused");
+    for (cluster, seed) in [(source, 1), (brokers, 2)] {
+        cluster.create_topic(&topic, 1, 1, &[]).await;
+        produce(cluster, &topic, 0, &records(seed, 5)).await;
+    }
+    let mut daemon = Daemon::start(&configure(truncating(source, brokers, &[&topic])));
+    wait_failed(&mut daemon, &topic, 0, &["which cannot be done", words]).await;
+    assert_eq!(end_of(brokers, &topic).await, 5);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn zookeeper() {
+    let options = KafkaOptions::version("takeover-zookeeper", "2.8.2").with_zookeeper();
+    refuses(
+        &KafkaCluster::start(options).await,
+        |text| text,
+        "uses ZooKeeper",
+    )
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_missing_right_and_a_shared_listener() {
+    const CLUSTER_ACTION: i8 = 9;
+    let options = KafkaOptions {
+        client_protocol: "SASL_PLAINTEXT".into(),
+        ..KafkaOptions::version("takeover-shared", "4.0.0")
+    };
+    // The listener with a login goes to the controller, so clients and brokers share the other listener.
+    let options = with_sasl(options)
+        .with("controller.listener.names", "CONTROLLER,CLIENT")
+        .with("listener.name.client.sasl.enabled.mechanisms", "PLAIN")
+        .with(
+            "authorizer.class.name",
+            "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
+        );
+    let brokers = &KafkaCluster::start(options).await;
+    let file = secret_file(brokers.directory(), PASSWORD);
+    let configure = |text: String| {
+        let text = text.replace(&brokers.bootstrap(), &brokers.direct_bootstrap());
+        let text = text.replace(&brokers.controller(), &brokers.bootstrap());
+        format!(
+            "{text}[destination.takeover.security]\nprotocol = \"SASL_PLAINTEXT\"\nsasl_mechanism = \"PLAIN\"\n\
+             username = \"mirror\"\npassword_file = {file:?}"
+        )
+    };
+    refuses(brokers, configure, "grant ClusterAction").await;
+    let cluster = (CLUSTER, "kafka-cluster", LITERAL);
+    acls::create(
+        brokers,
+        &[rule(cluster, "mirror", "*", CLUSTER_ACTION, ALLOW)],
+    )
+    .await;
+    refuses(brokers, configure, "use the same listener").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_offline_replica_and_a_reassignment() {
+    let turn = three_sources().await;
+    let brokers = turn.source;
+    let (offline, moving) = (unique("cut-offline"), unique("cut-moving"));
+    for topic in [&offline, &moving] {
+        brokers.create_topic(topic, 1, 3, &[]).await;
+        produce(brokers, topic, 0, &records(1, 5)).await;
+    }
+    brokers.reassign(&moving, 0, &[1, 2]).await;
+    brokers.stop(3).await;
+    let (cluster, takeover) = takeover(brokers);
+    let refused = async {
+        for (topic, words) in [(&offline, "in sync"), (&moving, "being reassigned")] {
+            poll_until("a replica is behind", async || {
+                let view = &brokers.partitions(topic).await?[&0];
+                (view.isr.len() < view.replicas.len())
+                    .then_some(())
+                    .ok_or_else(String::new)
+            })
+            .await;
+            let cuts = cuts(&cluster, topic, &[(0, 5)]).await;
+            let reason = takeover.cut(&cuts).await.unwrap_err().to_string();
+            assert!(reason.contains(words), "{reason}");
+        }
+        brokers.start_again(3);
+    };
+    tokio::join!(brokers.reassign(&moving, 0, &[1, 2, 3]), refused);
+    for topic in [&offline, &moving] {
+        assert_replicas_end_at(brokers, topic, 0, 5).await;
+    }
+}

@@ -1,0 +1,245 @@
+//! truemirror as a broker for a moment: real brokers remove the end of their logs, on all replicas alike, and go on.
+
+mod groups;
+mod long;
+
+use std::time::Duration;
+
+use tokio::time::Instant;
+use truemirror::config;
+use truemirror::domain::types::TopicPartition;
+use truemirror::kafka::cluster::{Cluster, ClusterOptions, Side, Topics};
+use truemirror::takeover::{Cut, Takeover};
+
+use crate::failback::rescue::{only_at, rescue_topics, restored};
+use crate::failback::round_trips::failed_over;
+use crate::support::daemon::{Daemon, config as daemon_config};
+use crate::support::kafka::{ClusterOptions as KafkaOptions, KafkaCluster, shared_pair, unique};
+use crate::support::operate::{check, done, planned};
+use crate::support::pairs::three_sources;
+use crate::support::process::free_port;
+use crate::support::producer::{Producer, ProducerOptions, TestRecord, records};
+use crate::support::proxy::{Action, Rule};
+use crate::support::segments::{batches, batches_of_replica};
+use crate::support::steps::{all_ends, arrives, produce, trim, wait_in};
+
+/// A broker id that no test cluster has.
+const US: i32 = 900;
+
+/// The table that lets truemirror join these brokers.
+fn table(cluster: &KafkaCluster) -> String {
+    format!(
+        "[destination.takeover]\ncontrollers = [{:?}]\nbroker_id = {US}\nbind = \"127.0.0.1:{}\"\n",
+        cluster.controller(),
+        free_port(),
+    )
+}
+
+/// A configuration that truncates the topics of `to` where they differ from those of `from`.
+fn truncating(from: &KafkaCluster, to: &KafkaCluster, topics: &[&str]) -> String {
+    let policy = "[mirror.policy]\non_divergence = \"truncate\"\n";
+    let text = daemon_config(&from.bootstrap(), &to.bootstrap(), topics, policy);
+    text.replacen("[listener]\n", &format!("{}[listener]\n", table(to)), 1)
+}
+
+fn takeover(cluster: &KafkaCluster) -> (Cluster, Takeover) {
+    let servers = cluster.bootstrap();
+    let text = format!(
+        "[destination]\nbootstrap_servers = [{:?}]\nrequest_timeout = \"5s\"\n{}[[mirror]]\nname = \"m\"\n\
+         source.bootstrap_servers = [\"s:1\"]\ntopics.include = [\".*\"]\n",
+        servers.split(',').next().unwrap(),
+        table(cluster),
+    );
+    let config = config::Config::parse("test.toml", &text).unwrap();
+    let servers = servers.split(',').map(str::to_owned).collect();
+    let options = ClusterOptions::new(Side::Destination, servers);
+    let found = Cluster::new(options).unwrap();
+    let table = config.destination.takeover.as_ref().unwrap();
+    let takeover = Takeover::new(found.clone(), table, &config.destination.connection);
+    (found, takeover)
+}
+
+/// The ends to remove: everything from `from` on.
+async fn cuts(cluster: &Cluster, topic: &str, ends: &[(i64, i64)]) -> Vec<Cut> {
+    let topics = Topics::Named(vec![topic.into()]);
+    let metadata = cluster.refresh(topics).await.unwrap();
+    let topic_id = metadata.topic_id(topic);
+    let cut = |(partition, (from, end)): (i32, &(i64, i64))| Cut {
+        partition: TopicPartition::new(topic, partition),
+        topic_id,
+        from: *from,
+        end: *end,
+    };
+    (0..).zip(ends).map(cut).collect()
+}
+
+/// Every replica has the same batches, up to this offset.
+async fn assert_replicas_end_at(cluster: &KafkaCluster, topic: &str, partition: i32, end: i64) {
+    cluster.wait_in_sync(topic).await;
+    let replicas = cluster.broker_ids().into_iter();
+    let logs = replicas.map(|broker| batches_of_replica(cluster, broker, topic, partition));
+    let logs: Vec<_> = logs.collect();
+    for log in &logs {
+        assert_eq!(log.last().map_or(0, |last| last.last_offset + 1), end);
+        let differing = log.iter().zip(&logs[0]).find(|(one, other)| one != other);
+        assert_eq!(
+            (differing, log.len()),
+            (None, logs[0].len()),
+            "{topic}-{partition}"
+        );
+    }
+}
+
+/// Removes the end of three logs, one of them whole, and writes on.
+async fn cut_some(brokers: &KafkaCluster) {
+    let topic = unique("cut");
+    brokers.create_topic(&topic, 3, 3, &[]).await;
+    let options = ProducerOptions::default().batches_of(10);
+    let producer = Producer::new(&brokers.direct_bootstrap(), &options).await;
+    for partition in 0..3 {
+        // Each call is one batch.
+        for batch in 0..10 {
+            producer
+                .produce(&topic, partition, &records(batch, 10))
+                .await;
+        }
+    }
+    let before = brokers.partitions(&topic).await.unwrap();
+    let (cluster, takeover) = takeover(brokers);
+    takeover.check().await.unwrap();
+    let cuts = cuts(&cluster, &topic, &[(70, 100), (0, 100), (90, 100)]).await;
+    let begun = Instant::now();
+    takeover.cut(&cuts).await.unwrap();
+    eprintln!("cut in {:?}", begun.elapsed());
+    for (partition, end) in [(0, 70), (1, 0), (2, 90)] {
+        assert_replicas_end_at(brokers, &topic, partition, end).await;
+        let offsets = producer.produce(&topic, partition, &records(7, 3)).await;
+        assert_eq!(offsets, [end, end + 1, end + 2]);
+        assert_replicas_end_at(brokers, &topic, partition, end + 3).await;
+    }
+    let after = brokers.partitions(&topic).await.unwrap();
+    for (partition, view) in &after {
+        assert_eq!(view.replicas, before[partition].replicas);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn all_replicas_lose_the_end_of_their_logs_and_nothing_else() {
+    let turn = three_sources().await;
+    cut_some(turn.source).await;
+    let text = truncating(turn.destination, turn.source, &["none"]);
+    let file = tempfile::NamedTempFile::new().unwrap();
+    let controller = turn.source.controller();
+    for (controllers, found) in [
+        (
+            &*controller,
+            "truemirror can join the brokers as broker 900",
+        ),
+        (
+            "127.0.0.1:1",
+            "no controller in destination.takeover.controllers answers",
+        ),
+    ] {
+        std::fs::write(file.path(), text.replace(&controller, controllers)).unwrap();
+        let (_, printed) = check(file.path(), &["--json"]).await;
+        assert!(printed.contains(found), "{printed}");
+    }
+}
+
+/// A transaction whose end is cut off would block its partition for ever.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_transaction_goes_as_a_whole() {
+    let (source, _) = shared_pair().await;
+    let turn = three_sources().await;
+    let brokers = turn.source;
+    let topic = unique("cut-transaction");
+    source.create_topic(&topic, 1, 1, &[]).await;
+    brokers.create_topic(&topic, 1, 3, &[]).await;
+    let timed = |seed, count| -> Vec<TestRecord> {
+        let records = records(seed, count).into_iter();
+        let timed = records.map(|record| TestRecord {
+            timestamp: Some(1_700_000_000_000),
+            ..record
+        });
+        timed.collect()
+    };
+    let (before, inside) = (timed(1, 10), timed(2, 5));
+    for records in [&before, &inside, &timed(3, 20)] {
+        produce(source, &topic, 0, records).await;
+    }
+    produce(brokers, &topic, 0, &before).await;
+    let options = ProducerOptions::default().transactional(&unique("cut-txn"));
+    let producer = Producer::new(&brokers.direct_bootstrap(), &options).await;
+    producer.begin().await;
+    producer.produce(&topic, 0, &inside).await;
+    producer.commit().await;
+
+    let mut daemon = Daemon::start(&truncating(source, brokers, &[&topic]));
+    wait_in(&mut daemon, &topic, 0, "MIRRORING").await;
+    arrives(source, brokers, &[&topic]).await;
+    let cuts = daemon.log_lines_with(&["WARN", "from_offset"]);
+    assert_eq!(cuts.len(), 1, "{cuts:#?}");
+    assert!(
+        cuts[0].contains("from_offset=10 end_offset=16 records=5 "),
+        "{cuts:#?}"
+    );
+    assert_replicas_end_at(brokers, &topic, 0, 35).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_pause_before_the_cut_keeps_the_records() {
+    const LIST_PARTITION_REASSIGNMENTS: i16 = 46;
+    let (source, _) = shared_pair().await;
+    let turn = three_sources().await;
+    let brokers = turn.source;
+    let topic = unique("cut-paused");
+    source.create_topic(&topic, 1, 1, &[]).await;
+    brokers.create_topic(&topic, 1, 3, &[]).await;
+    produce(brokers, &topic, 0, &records(1, 5)).await;
+    // The first request belongs to the check. A cut waits for an answer to the next one.
+    let late = Rule::on(
+        LIST_PARTITION_REASSIGNMENTS,
+        Action::DelayRequest(Duration::from_secs(4)),
+    );
+    brokers.proxy().add(late.after(1));
+    let mut daemon = Daemon::start(&(truncating(source, brokers, &[&topic]) + "rescue = false\n"));
+    daemon.wait_logged(&["WARN", "from_offset"]).await;
+    done(
+        &mut daemon,
+        &["pause", "--mirror", "test", "--topics", &topic],
+    )
+    .await;
+    daemon.wait_logged(&["destination topic is kept"]).await;
+    brokers.proxy().clear();
+    assert_replicas_end_at(brokers, &topic, 0, 5).await;
+    let resume = ["resume", "--mirror", "test", "--all", "--dry-run"];
+    let shown = done(&mut daemon, &resume).await;
+    for words in [
+        "would REMOVE 5 records",
+        "partition 0: 5 records from offset 0 to 4",
+        "5 records, LOST",
+    ] {
+        assert!(shown.contains(words), "{words} in {shown}");
+    }
+}
+
+/// Retention has worked during a long outage: at the new source beyond the last common offset, or at the old source up to its end.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_late_way_back_rescues_all_records_that_were_never_copied() {
+    let (new, _) = shared_pair().await;
+    let turn = three_sources().await;
+    let old = turn.source;
+    for (trimmed, start, rescued_count) in [(new, 12, 5), (old, 15, 0)] {
+        let topic = unique("cut-late");
+        let lost = failed_over(old, new, &topic, 3).await;
+        trim(trimmed, &topic, start).await;
+        let mut daemon = Daemon::start(&truncating(new, old, &[&topic]));
+        wait_in(&mut daemon, &topic, 0, "MIRRORING").await;
+        arrives(new, old, &[&topic]).await;
+        let mut saved = Vec::new();
+        for name in rescue_topics(old, &topic).await {
+            saved.extend(restored(old, &name).await);
+        }
+        assert_eq!(saved, Vec::from_iter(lost)[..rescued_count]);
+    }
+}

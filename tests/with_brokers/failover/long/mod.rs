@@ -1,0 +1,402 @@
+//! Six failovers in a row between two clusters of three brokers, under load and by the commands of the runbook. librdkafka judges.
+
+mod applications;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::process::Output;
+use std::sync::Arc;
+
+use kafka_protocol::messages::MetadataRequest;
+use regex::Regex;
+
+use self::applications::{Applications, GROUPS, Memory, PARTITIONS, TOPIC};
+use crate::failback::rescue::rescue_topics;
+use crate::support::checker::read_all;
+use crate::support::daemon::{Daemon, config};
+use crate::support::groups::{commit, committed};
+use crate::support::kafka::{CONTROLLER_ID, ClusterOptions, ConfigOf, KafkaCluster};
+use crate::support::operate::{offline, operate, planned, text};
+use crate::support::poll_until;
+use crate::support::process::free_port;
+use crate::support::steps::{arrives, reconfigure};
+
+/// A cluster, and the process that copies into it.
+struct Site {
+    kafka: KafkaCluster,
+    mirror: &'static str,
+    daemon: Option<Daemon>,
+}
+
+/// The numbers of the records that consumers see, by partition and offset.
+type Log = BTreeMap<(i32, i64), usize>;
+
+impl Site {
+    async fn start(mirror: &'static str) -> Self {
+        // The members of a cluster that was killed leave their groups soon after its return.
+        let options = ClusterOptions::three_brokers(&format!("long-{mirror}"))
+            .with("default.replication.factor", "3")
+            .with("min.insync.replicas", "2")
+            .with("transaction.state.log.replication.factor", "3")
+            .with("broker.session.timeout.ms", "20000")
+            .with("group.consumer.min.session.timeout.ms", "10000")
+            .with("group.consumer.session.timeout.ms", "10000");
+        let kafka = KafkaCluster::start(options).await;
+        let daemon = None;
+        Self {
+            kafka,
+            mirror,
+            daemon,
+        }
+    }
+
+    fn daemon(&mut self) -> &mut Daemon {
+        self.daemon.as_mut().unwrap()
+    }
+
+    /// Runs a line of the runbook for this mirror, with more arguments.
+    async fn run(&mut self, line: &str, more: &[&str]) -> Output {
+        assert!(
+            include_str!("../../../../docs/runbook.md").contains(line),
+            "{line}"
+        );
+        let line = line.replace("eu-to-us", self.mirror);
+        let words: Vec<&str> = line
+            .split(' ')
+            .skip(1)
+            .chain(more.iter().copied())
+            .collect();
+        operate(self.daemon(), &words).await
+    }
+
+    /// Runs a line until it succeeds and prints these words.
+    async fn until(&mut self, line: &str, words: &[&str]) {
+        poll_until(line, async || {
+            let output = self.run(line, &[]).await;
+            let printed = text(&output.stdout) + &text(&output.stderr);
+            let fits = output.status.success() && words.iter().all(|words| printed.contains(words));
+            fits.then_some(()).ok_or(printed)
+        })
+        .await;
+    }
+
+    /// True if the forecast says that a stop loses nothing.
+    async fn loses_nothing(&mut self) -> bool {
+        let line = "truemirror stop --mirror eu-to-us --all --dry-run";
+        self.run(line, &["--max-loss", "0"]).await.status.success()
+    }
+
+    async fn stop(&mut self) {
+        self.until("truemirror stop --mirror eu-to-us --all --yes", &[])
+            .await;
+        self.until(DESCRIBE, &["3 STOPPED"]).await;
+    }
+
+    async fn log(&self, topic: &str) -> Log {
+        let record = Regex::new(r#"^(\d+): offset (\d+),.*value "record (\d+)""#).unwrap();
+        let lines = read_all(&self.kafka.direct_bootstrap(), topic, "read_committed").await;
+        let records = lines.iter().map(|line| {
+            let found = record.captures(line).unwrap_or_else(|| panic!("{line}"));
+            let place = (found[1].parse().unwrap(), found[2].parse().unwrap());
+            (place, found[3].parse().unwrap())
+        });
+        records.collect()
+    }
+
+    async fn rescued(&self) -> BTreeSet<usize> {
+        let mut numbers = BTreeSet::new();
+        for topic in rescue_topics(&self.kafka, TOPIC).await {
+            numbers.extend(self.log(&topic).await.into_values());
+        }
+        numbers
+    }
+
+    async fn offsets(&self, group: &str) -> Vec<i64> {
+        let offsets = committed(&self.kafka, group).await.into_values();
+        offsets.map(|(offset, _)| offset).collect()
+    }
+
+    async fn topic_id(&self) -> uuid::Uuid {
+        let request = MetadataRequest::default().with_topics(None);
+        let topics = self.kafka.admin(12, &request).await.topics.into_iter();
+        let mut found =
+            topics.filter(|topic| topic.name.as_ref().is_some_and(|name| **name == *TOPIC));
+        found.next().unwrap().topic_id
+    }
+
+    async fn configs(&self) -> BTreeMap<String, String> {
+        self.kafka
+            .describe_config(&ConfigOf::Topic(TOPIC.into()))
+            .await
+    }
+}
+
+/// Words of a dry run.
+const CUTS: &str = "would REMOVE";
+const DELETES: &str = "would DELETE";
+
+const DESCRIBE: &str = "truemirror describe --mirror eu-to-us";
+
+/// Producers end, then consumers. An operator resets a group while truemirror is down. Nothing is lost, and every offset arrives.
+async fn fail_over_as_planned(
+    from: &Site,
+    to: &mut Site,
+    [producers, consumers]: [Applications; 2],
+    memory: &Memory,
+) {
+    producers.end().await;
+    to.until(DESCRIBE, &["3 MIRRORING", "lag 0 records"]).await;
+    consumers.end().await;
+    let [(reset, _), _] = GROUPS;
+    wait_for_offsets(from, to).await;
+    to.daemon().kill();
+    let back = (0..).zip(from.offsets(reset).await);
+    let back: Vec<_> = back
+        .map(|(partition, offset)| (TOPIC, partition, offset - 50))
+        .collect();
+    commit(&from.kafka, reset, &back, "").await;
+    let log = from.log(TOPIC).await;
+    for (_, partition, offset) in back {
+        let mut read = memory.read.lock().unwrap();
+        for (_, number) in log.range((partition, offset)..(partition + 1, 0)) {
+            read.get_mut(reset).unwrap().remove(number);
+        }
+    }
+    to.daemon().start_again();
+    wait_for_offsets(from, to).await;
+    poll_until("the forecast is 0", async || {
+        to.loses_nothing()
+            .await
+            .then_some(())
+            .ok_or_else(String::new)
+    })
+    .await;
+    to.stop().await;
+    assert_eq!(to.log(TOPIC).await, from.log(TOPIC).await);
+    for (group, _) in GROUPS {
+        assert_eq!(
+            to.offsets(group).await,
+            from.offsets(group).await,
+            "{group}"
+        );
+    }
+}
+
+async fn wait_for_offsets(from: &Site, to: &Site) {
+    for (group, _) in GROUPS {
+        poll_until("the offsets arrive", async || {
+            let (wanted, found) = (from.offsets(group).await, to.offsets(group).await);
+            (found == wanted)
+                .then_some(())
+                .ok_or_else(|| format!("{group}: {found:?}, not {wanted:?}"))
+        })
+        .await;
+    }
+}
+
+/// The source dies under load. With `lags`, truemirror has been down for a while, and the groups have read records that it has not copied.
+async fn fail_over_unplanned(
+    from: &Site,
+    to: &mut Site,
+    [producers, consumers]: [Applications; 2],
+    memory: &Memory,
+    lags: bool,
+) {
+    if lags {
+        to.daemon().kill();
+        memory.progress().await;
+    }
+    for node in from.kafka.broker_ids().into_iter().chain([CONTROLLER_ID]) {
+        from.kafka.kill(node);
+    }
+    if lags {
+        to.daemon().start_again();
+    }
+    to.until(DESCRIBE, &[TOPIC]).await;
+    assert!(!to.loses_nothing().await, "the loss is unknown");
+    // A consumer cannot leave its group before the cluster returns, so the test does not wait for it.
+    drop(consumers);
+    tokio::join!(to.stop(), producers.end());
+}
+
+/// Starts the copy from the active cluster into the other cluster. Returns whether truemirror has cut the topic, and whether it has deleted it. Both are as foreseen.
+async fn go_back(from: &mut Site, to: &mut Site, policy: Option<(&str, &str)>) -> [bool; 2] {
+    let topic_id = to.topic_id().await;
+    let is_new = to.daemon.is_none();
+    let file = if is_new {
+        let (code, printed) = offline("reverse", &from.daemon().config_file(), &[]).await;
+        assert_eq!(code, Some(0), "{printed}");
+        printed
+    } else {
+        if let Some((old, new)) = policy {
+            let reloads =
+                |daemon: &Daemon| daemon.log_lines_with(&["configuration reloaded"]).len();
+            let before = reloads(to.daemon());
+            reconfigure(to.daemon(), old, new);
+            poll_until("the file is read", async || {
+                (reloads(to.daemon()) > before)
+                    .then_some(())
+                    .ok_or_else(String::new)
+            })
+            .await;
+        }
+        std::fs::read_to_string(to.daemon().config_file()).unwrap()
+    };
+    let cuts = |site: &Site| {
+        let words = [
+            "removes the records that only the destination has",
+            "from_offset",
+        ];
+        site.daemon
+            .as_ref()
+            .map_or(0, |daemon| daemon.log_lines_with(&words).len())
+    };
+    let cuts_before = cuts(to);
+    // `plan` leaves stopped topics alone, so the dry run of `start` speaks for them.
+    let (foreseen, printed) = if is_new {
+        let rows = planned(&file).await;
+        to.daemon = Some(Daemon::start(&file));
+        let has = |action| rows.iter().any(|row| row["action"] == action);
+        assert!(!has("refused"), "{rows:#?}");
+        ([has("truncate"), has("recreate")], format!("{rows:#?}"))
+    } else {
+        let line = "truemirror start --mirror eu-to-us --all";
+        let printed = poll_until("the dry run knows the records", async || {
+            let output = to.run(line, &["--dry-run"]).await;
+            let printed = text(&output.stdout) + &text(&output.stderr);
+            if output.status.success() && !printed.contains("unknown") {
+                Ok(printed)
+            } else {
+                Err(printed)
+            }
+        })
+        .await;
+        to.until(line, &[]).await;
+        (
+            [CUTS, DELETES].map(|words| printed.contains(words)),
+            printed,
+        )
+    };
+    to.until(DESCRIBE, &["3 MIRRORING"]).await;
+    let done = [cuts(to) > cuts_before, to.topic_id().await != topic_id];
+    assert_eq!(done, foreseen, "cut and deleted: {printed}");
+    done
+}
+
+/// No group stands behind a record of the active log that it has not read.
+async fn assert_nothing_is_skipped(active: &Site, memory: &Memory) {
+    let log = active.log(TOPIC).await;
+    for (group, _) in GROUPS {
+        let offsets = active.offsets(group).await;
+        assert_eq!(offsets.len(), PARTITIONS as usize, "{group}");
+        let read = memory.read.lock().unwrap();
+        let passed = log
+            .iter()
+            .filter(|((partition, offset), _)| *offset < offsets[*partition as usize]);
+        let skipped: Vec<_> = passed
+            .filter(|(_, number)| !read[group].contains(number))
+            .collect();
+        assert_eq!(skipped, [], "{group}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn six_failovers_lose_no_record_and_misplace_no_group() {
+    let (mut eu, mut us) = tokio::join!(Site::start("us-to-eu"), Site::start("eu-to-us"));
+    let own = [
+        ("retention.ms", "864000000"),
+        ("max.message.bytes", "500000"),
+    ];
+    eu.kafka.create_topic(TOPIC, PARTITIONS, 3, &own).await;
+    let configs = eu.configs().await;
+    for (group, _) in GROUPS {
+        let starts: Vec<_> = (0..PARTITIONS)
+            .map(|partition| (TOPIC, partition, 0))
+            .collect();
+        commit(&eu.kafka, group, &starts, "").await;
+    }
+    let more = format!(
+        "[mirror.groups]\ninterval = \"500ms\"\n[mirror.policy]\non_divergence = \"truncate\"\n\
+         [destination.takeover]\ncontrollers = [{:?}]\nbroker_id = 900\nbind = \"127.0.0.1:{}\"\n",
+        us.kafka.controller(),
+        free_port()
+    );
+    let file = config(
+        &eu.kafka.bootstrap(),
+        &us.kafka.bootstrap(),
+        &[TOPIC],
+        &more,
+    );
+    us.daemon = Some(Daemon::start(&file.replace("\"test\"", "\"eu-to-us\"")));
+    us.until(DESCRIBE, &["3 MIRRORING"]).await;
+
+    let memory = Arc::new(Memory::default());
+    let start = |site: &Site| {
+        let bootstrap = site.kafka.direct_bootstrap();
+        [Applications::producers, Applications::consumers].map(|start| start(&bootstrap, &memory))
+    };
+    let (mut active, mut passive) = (&mut eu, &mut us);
+    let mut applications = start(active);
+    for failover in 1..=6 {
+        memory.progress().await;
+        let is_planned = failover % 2 == 1;
+        if is_planned {
+            fail_over_as_planned(active, passive, applications, &memory).await;
+        } else {
+            fail_over_unplanned(active, passive, applications, &memory, failover != 6).await;
+        }
+        (active, passive) = (passive, active);
+        assert_nothing_is_skipped(active, &memory).await;
+        poll_until("the topic has the configs of its first owner", async || {
+            let found = active.configs().await;
+            (found == configs)
+                .then_some(())
+                .ok_or_else(|| format!("{found:?}"))
+        })
+        .await;
+        applications = start(active);
+        memory.progress().await;
+        if !is_planned {
+            passive.kafka.start_all();
+            passive.kafka.wait_ready().await;
+            passive.kafka.wait_in_sync(TOPIC).await;
+        }
+        let policy = match failover {
+            4 => Some(("\"truncate\"", "\"recreate\"")),
+            6 => Some(("\"recreate\"", "\"truncate\"")),
+            _ => None,
+        };
+        let done = go_back(active, passive, policy).await;
+        // The last source can have died without a record that was not copied.
+        if failover != 6 {
+            assert_eq!(done, [failover == 2, failover == 4], "way back {failover}");
+        }
+        eprintln!("failover {failover} and its way back are done");
+    }
+
+    let [producers, consumers] = applications;
+    producers.end().await;
+    arrives(&active.kafka, &passive.kafka, &[TOPIC]).await;
+    let kept: BTreeSet<usize> = active.log(TOPIC).await.into_values().collect();
+    poll_until("the groups have read every record", async || {
+        let read = memory.read.lock().unwrap();
+        let unread = GROUPS.map(|(group, _)| kept.difference(&read[group]).count());
+        (unread == [0, 0])
+            .then_some(())
+            .ok_or_else(|| format!("{unread:?}"))
+    })
+    .await;
+    consumers.end().await;
+    wait_for_offsets(active, passive).await;
+    let rescued = &active.rescued().await | &passive.rescued().await;
+    let acknowledged = memory.acknowledged.lock().unwrap();
+    let acknowledged: BTreeSet<usize> = acknowledged.values().flatten().copied().collect();
+    let lost: Vec<_> = (&(&acknowledged - &kept) - &rescued).into_iter().collect();
+    eprintln!(
+        "{} records acknowledged, {} in the topic, {} rescued",
+        acknowledged.len(),
+        kept.len(),
+        rescued.len()
+    );
+    assert_eq!(lost, [0_usize; 0]);
+    assert!(!rescued.is_empty() && rescued.is_disjoint(&kept));
+}

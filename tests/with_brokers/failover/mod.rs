@@ -1,0 +1,10 @@
+//! Stops, their forecasts, and clients that move to the destination.
+
+mod consumers;
+mod drill;
+mod forecast;
+mod interrupted_stop;
+mod late_changes;
+mod long;
+pub(crate) mod runbook;
+mod silent_source;

@@ -1,0 +1,4 @@
+//! Offsets and configs of consumer groups.
+
+mod deleted_groups;
+mod offsets;

@@ -1,0 +1,698 @@
+//! Committed offsets of consumer groups: which arrive at the destination, and which must not.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use kafka_protocol::messages::describe_configs_request::DescribeConfigsResource;
+use kafka_protocol::messages::incremental_alter_configs_request::{
+    AlterConfigsResource, AlterableConfig,
+};
+use kafka_protocol::messages::{
+    DescribeConfigsRequest, IncrementalAlterConfigsRequest, OffsetFetchResponse,
+};
+use kafka_protocol::protocol::StrBytes;
+use tokio::time::Instant;
+
+use crate::support::daemon::{Daemon, config, state_topic};
+use crate::support::groups::{
+    commit, commit_as, committed, coordinator, member, offset, set_share_offset, share_group,
+    share_offset, wait_offset,
+};
+use crate::support::kafka::{KafkaCluster, shared_pair, unique};
+use crate::support::operate::{check, done, planned};
+use crate::support::pairs;
+use crate::support::producer::{Producer, ProducerOptions, records};
+use crate::support::proxy::{Action, Rule};
+use crate::support::raw::on_answer;
+use crate::support::status::{wait_mirrored, wait_rounds};
+use crate::support::steps::{
+    all_ends, arrives, end_of, produce, reconfigure, restart, stop_and_time, wait_in,
+};
+use crate::support::{HANG, poll_until};
+
+/// A mirror of these topics with groups whose names begin so, synced often.
+fn start(
+    source: &KafkaCluster,
+    destination: &KafkaCluster,
+    topics: &[&str],
+    groups: &str,
+) -> Daemon {
+    let extra = format!("[mirror.groups]\ninterval = \"200ms\"\ninclude = [\"{groups}.*\"]\n");
+    let (from, to) = (source.bootstrap(), destination.bootstrap());
+    Daemon::start(&config(&from, &to, topics, &extra))
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn groups_without_members_arrive_and_only_for_mirrored_topics() {
+    let (source, destination) = shared_pair().await;
+    let (topic, other, group) = (
+        unique("memberless"),
+        unique("unmirrored-other"),
+        unique("memberless-g"),
+    );
+    for topic in [&topic, &other] {
+        source.create_topic(topic, 2, 1, &[]).await;
+        produce(source, topic, 0, &records(1, 100)).await;
+    }
+    commit(
+        source,
+        &group,
+        &[(&topic, 0, 42), (&topic, 1, 0), (&other, 0, 7)],
+        "words",
+    )
+    .await;
+    let elsewhere = unique("memberless-g-elsewhere");
+    commit(source, &elsewhere, &[(&other, 0, 9)], "").await;
+    let left_out = unique("not-memberless");
+    commit(source, &left_out, &[(&topic, 0, 11)], "").await;
+    let mut daemon = start(source, destination, &[&topic], "memberless-g");
+    let words = || "words".to_owned();
+    let wanted = BTreeMap::from([
+        ((topic.clone(), 0), (42, words())),
+        ((topic.clone(), 1), (0, words())),
+    ]);
+    // One partition may be mirrored sooner than the other.
+    poll_until("both offsets arrive", async || {
+        let found = committed(destination, &group).await;
+        (found == wanted)
+            .then_some(())
+            .ok_or_else(|| format!("{found:?}"))
+    })
+    .await;
+    wait_rounds(&mut daemon, "groups", 2).await;
+    assert_eq!(committed(destination, &group).await, wanted);
+    assert!(committed(destination, &elsewhere).await.is_empty());
+    assert!(committed(destination, &left_out).await.is_empty());
+    assert_eq!(daemon.metric_sum("truemirror_groups", &[]).await, 1.0);
+    let before = daemon
+        .metric_sum("truemirror_group_offsets_committed_total", &[])
+        .await;
+    wait_rounds(&mut daemon, "groups", 2).await;
+    let after = daemon
+        .metric_sum("truemirror_group_offsets_committed_total", &[])
+        .await;
+    assert_eq!(after, before, "what has not changed is not committed again");
+    // Where the source's operator resets the group, so it is here.
+    commit(source, &group, &[(&topic, 0, 5)], "").await;
+    wait_offset(destination, &group, &topic, 5).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_offset_beyond_the_copy_waits_at_its_end_and_then_goes_on() {
+    let (source, destination) = shared_pair().await;
+    let (topic, group) = (unique("beyond-end"), unique("beyond-end-g"));
+    source.create_topic(&topic, 1, 1, &[]).await;
+    produce(source, &topic, 0, &records(1, 50)).await;
+    // What is behind an open transaction is not copied.
+    let options = ProducerOptions::default().transactional(&unique("beyond-end"));
+    let producer = Producer::new(&source.direct_bootstrap(), &options).await;
+    producer.begin().await;
+    producer.produce(&topic, 0, &records(2, 49)).await;
+    commit(source, &group, &[(&topic, 0, 90)], "").await;
+    let mut daemon = start(source, destination, &[&topic], "beyond-end-g");
+    wait_offset(destination, &group, &topic, 50).await;
+    assert_eq!(end_of(destination, &topic).await, 50);
+    producer.commit().await;
+    wait_offset(destination, &group, &topic, 90).await;
+    arrives(source, destination, &[&topic]).await;
+    wait_mirrored(&mut daemon, &topic, 0).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn whoever_reads_at_the_destination_keeps_its_place() {
+    let (source, destination) = shared_pair().await;
+    let topic = unique("local-reader");
+    source.create_topic(&topic, 1, 1, &[]).await;
+    produce(source, &topic, 0, &records(1, 100)).await;
+    let groups: Vec<String> = ["gone", "classic", "consumer"]
+        .iter()
+        .map(|name| unique(&format!("local-reader-g-{name}")))
+        .collect();
+    let [gone, classic, consumer] = &*groups else {
+        panic!("three groups");
+    };
+    let mut daemon = start(source, destination, &[&topic], "local-reader-g");
+    arrives(source, destination, &[&topic]).await;
+    // One has read on and left, two are there.
+    commit(destination, gone, &[(&topic, 0, 80)], "").await;
+    let mut members = Vec::new();
+    for (group, protocol) in [(classic, "classic"), (consumer, "consumer")] {
+        let member = member(destination, group, &topic, protocol).await;
+        commit_as(&member, &topic, 10).await;
+        members.push(member);
+    }
+    for group in &groups {
+        commit(source, group, &[(&topic, 0, 20)], "").await;
+    }
+    poll_until("groups are skipped", async || {
+        let mut counts = [0.0; 2];
+        for (count, reason) in counts.iter_mut().zip(["active", "ahead"]) {
+            let name = "truemirror_group_offsets_skipped_total";
+            *count = daemon.metric_sum(name, &[("reason", reason)]).await;
+        }
+        let [active, ahead] = counts;
+        // Two groups with members and one that is ahead, in each of two rounds at least.
+        (active >= 4.0 && ahead >= 2.0)
+            .then_some(())
+            .ok_or_else(|| format!("{active} {ahead}"))
+    })
+    .await;
+    assert_eq!(offset(destination, gone, &topic, 0).await, Some(80));
+    for group in [classic, consumer] {
+        assert_eq!(offset(destination, group, &topic, 0).await, Some(10));
+    }
+    assert_eq!(daemon.warnings(), Vec::<String>::new());
+    // Without members the source's offsets count again, where they are further.
+    drop(members);
+    commit(source, gone, &[(&topic, 0, 90)], "").await;
+    for (group, wanted) in [(gone, 90), (classic, 20), (consumer, 20)] {
+        wait_offset(destination, group, &topic, wanted).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn groups_of_both_protocols_go_on_where_they_were() {
+    let (source, destination) = shared_pair().await;
+    let topic = unique("two-protocols");
+    source.create_topic(&topic, 1, 1, &[]).await;
+    produce(source, &topic, 0, &records(1, 100)).await;
+    let _daemon = start(source, destination, &[&topic], "two-protocols-g");
+    for protocol in ["classic", "consumer"] {
+        let group = unique("two-protocols-g");
+        let there = member(source, &group, &topic, protocol).await;
+        commit_as(&there, &topic, 30).await;
+        wait_offset(destination, &group, &topic, 30).await;
+        let here = member(destination, &group, &topic, protocol).await;
+        let first = poll_until("a record", async || match here.poll(Duration::ZERO) {
+            Some(Ok(record)) => Ok(rdkafka::Message::offset(&record)),
+            other => Err(format!("{other:?}")),
+        })
+        .await;
+        // The first poll may have been made while it waited for its partitions.
+        assert!((30..=31).contains(&first), "{protocol}: {first}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn restarts_never_push_an_offset_back() {
+    let (source, destination) = shared_pair().await;
+    let (topic, group) = (unique("restarts"), unique("restarts-g"));
+    source.create_topic(&topic, 1, 1, &[]).await;
+    produce(source, &topic, 0, &records(1, 100)).await;
+    let mut daemon = start(source, destination, &[&topic], "restarts-g");
+    arrives(source, destination, &[&topic]).await;
+    let mut last = -1;
+    for wanted in (10..=50).step_by(10) {
+        commit(source, &group, &[(&topic, 0, wanted)], "").await;
+        let since = Instant::now();
+        while last < wanted {
+            let found = offset(destination, &group, &topic, 0).await.unwrap_or(-1);
+            assert!(found >= last, "{found} after {last}");
+            assert!(since.elapsed() < HANG, "{found} and not {wanted}");
+            last = found;
+        }
+        restart(&mut daemon).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_stopped_topic_gets_its_groups_a_last_time_and_then_belongs_to_others() {
+    let (source, destination) = shared_pair().await;
+    let (one, two, group) = (
+        unique("last-round-one"),
+        unique("last-round-two"),
+        unique("last-round-g"),
+    );
+    for topic in [&one, &two] {
+        source.create_topic(topic, 1, 1, &[]).await;
+        produce(source, topic, 0, &records(1, 100)).await;
+    }
+    // Only the round at the stop comes in time.
+    let extra = format!("[mirror.groups]\ninterval = \"1h\"\ninclude = [\"{group}\"]\n");
+    let (from, to) = (source.bootstrap(), destination.bootstrap());
+    let mut daemon = Daemon::start(&config(&from, &to, &[&one, &two], &extra));
+    arrives(source, destination, &[&one, &two]).await;
+    for topic in [&one, &two] {
+        wait_mirrored(&mut daemon, topic, 0).await;
+    }
+    commit(source, &group, &[(&one, 0, 60), (&two, 0, 60)], "").await;
+    let stop =
+        |topic: &str| ["stop", "--mirror", "test", "--topics", topic, "--yes"].map(str::to_owned);
+    let stop = stop(&one);
+    done(&mut daemon, &stop.each_ref().map(String::as_str)).await;
+    wait_in(&mut daemon, &one, 0, "STOPPED").await;
+    assert_eq!(offset(destination, &group, &one, 0).await, Some(60));
+    assert_eq!(offset(destination, &group, &two, 0).await, None);
+    poll_until("the topic is given back", async || {
+        let said = daemon.log_lines_with(&["topic has its own configs again", &one]);
+        said.into_iter()
+            .next()
+            .ok_or_else(|| "no such line".to_owned())
+    })
+    .await;
+    // From here on it is the destination's.
+    reconfigure(&daemon, "interval = \"1h\"", "interval = \"200ms\"");
+    restart(&mut daemon).await;
+    commit(destination, &group, &[(&one, 0, 10)], "").await;
+    commit(source, &group, &[(&one, 0, 70), (&two, 0, 70)], "").await;
+    wait_offset(destination, &group, &two, 70).await;
+    wait_rounds(&mut daemon, "groups", 2).await;
+    assert_eq!(offset(destination, &group, &one, 0).await, Some(10));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn share_groups_are_synced_by_their_own_calls() {
+    let (source, destination) = shared_pair().await;
+    let (topic, shares, consumers) = (
+        unique("share-groups"),
+        unique("share-groups-g-sh"),
+        unique("share-groups-g-c"),
+    );
+    source.create_topic(&topic, 1, 1, &[]).await;
+    produce(source, &topic, 0, &records(1, 100)).await;
+    share_group(source, &shares, &topic).await;
+    set_share_offset(source, &shares, &topic, 5).await;
+    commit(source, &consumers, &[(&topic, 0, 30)], "").await;
+    let mut daemon = start(source, destination, &[&topic], "share-groups-g");
+    wait_offset(destination, &consumers, &topic, 30).await;
+    let arrives = async |wanted: i64| {
+        poll_until("the start offset arrives", async || {
+            let found = share_offset(destination, &shares, &topic).await;
+            (found == Ok(wanted))
+                .then_some(())
+                .ok_or_else(|| format!("{found:?}"))
+        })
+        .await;
+    };
+    arrives(5).await;
+    set_share_offset(source, &shares, &topic, 60).await;
+    arrives(60).await;
+    wait_rounds(&mut daemon, "groups", 2).await;
+    assert_eq!(daemon.warnings(), Vec::<String>::new());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_reset_without_truemirror_arrives_and_a_moved_consumer_keeps_its_offset() {
+    let (source, destination) = shared_pair().await;
+    let topic = unique("down");
+    let groups = ["quiet", "busy", "moved"].map(|name| format!("{topic}-{name}"));
+    let [quiet, busy, moved] = &groups;
+    source.create_topic(&topic, 1, 1, &[]).await;
+    produce(source, &topic, 0, &records(1, 100)).await;
+    let mut daemon = start(source, destination, &[&topic], &topic);
+    let sync = async |group: &str, offset| {
+        commit(source, group, &[(&topic, 0, offset)], "").await;
+        wait_offset(destination, group, &topic, offset).await;
+    };
+    sync(quiet, 90).await;
+    sync(moved, 20).await;
+    for offset in 81..=85 {
+        sync(busy, offset).await;
+    }
+    let state = all_ends(destination, &state_topic(&[&topic])).await;
+    for offset in 86..=90 {
+        sync(busy, offset).await;
+    }
+    let later = all_ends(destination, &state_topic(&[&topic])).await;
+    assert_eq!(later, state, "a busy group causes no records");
+
+    daemon.kill();
+    commit(destination, moved, &[(&topic, 0, 80)], "").await;
+    for group in [quiet, busy] {
+        commit(source, group, &[(&topic, 0, 30)], "").await;
+    }
+    let rows = planned(&std::fs::read_to_string(daemon.config_file()).unwrap()).await;
+    for (group, action) in [(quiet, "commit"), (busy, "commit"), (moved, "leave")] {
+        let row = rows.iter().find(|row| row["name"] == **group);
+        assert_eq!(row.unwrap()["action"], action, "{rows:#?}");
+    }
+    daemon.start_again();
+    for group in [quiet, busy] {
+        wait_offset(destination, group, &topic, 30).await;
+    }
+    wait_rounds(&mut daemon, "groups", 2).await;
+    assert_eq!(offset(destination, moved, &topic, 0).await, Some(80));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn on_the_way_back_the_new_source_replaces_the_old_commits() {
+    let (old, new) = shared_pair().await;
+    let topic = unique("back");
+    let groups = ["reset", "further"].map(|name| format!("{topic}-{name}"));
+    let ([reset, further], beyond) = (&groups, &unique("beyond"));
+    old.create_topic(&topic, 1, 1, &[]).await;
+    produce(old, &topic, 0, &records(1, 100)).await;
+    // A source that has lost the end of its log has such an offset.
+    for (group, offset) in [(reset, 90), (further, 90), (beyond, 150)] {
+        commit(old, group, &[(&topic, 0, offset)], "").await;
+    }
+    let mut daemon = start(old, new, &[&topic], &topic);
+    arrives(old, new, &[&topic]).await;
+    stop_and_time(&mut daemon, &topic, 1).await;
+    (daemon.wait_logged(&["topic has its own configs again", &topic])).await;
+    drop(daemon);
+    produce(new, &topic, 0, &records(2, 100)).await;
+    for (group, offset) in [(reset, 20), (further, 170)] {
+        commit(new, group, &[(&topic, 0, offset)], "").await;
+    }
+    let filter = format!("[mirror.groups]\ninterval = \"200ms\"\ninclude = [\"{topic}.*\"]\n");
+    let text = config(&new.bootstrap(), &old.bootstrap(), &[&topic], &filter);
+    let rows = planned(&text).await;
+    for group in [reset, further, beyond] {
+        let row = rows.iter().find(|row| row["name"] == **group);
+        assert_eq!(row.unwrap()["action"], "commit", "{rows:#?}");
+    }
+    let _daemon = Daemon::start(&text);
+    for (group, wanted) in [(reset, 20), (further, 170), (beyond, 100)] {
+        wait_offset(old, group, &topic, wanted).await;
+    }
+}
+
+/// `ConfigResource.Type.GROUP`.
+const GROUP: i8 = 32;
+
+/// Sets a config of a group, or removes it.
+async fn configure(
+    cluster: &KafkaCluster,
+    group: &str,
+    key: &'static str,
+    value: Option<&'static str>,
+) {
+    let config = AlterableConfig::default()
+        .with_name(key.into())
+        .with_config_operation(value.is_none().into())
+        .with_value(value.map(StrBytes::from));
+    let resource = AlterConfigsResource::default()
+        .with_resource_type(GROUP)
+        .with_resource_name(group.to_owned().into())
+        .with_configs(vec![config]);
+    let request = IncrementalAlterConfigsRequest::default().with_resources(vec![resource]);
+    let response = cluster.admin(1, &request).await;
+    assert_eq!(response.responses[0].error_code, 0, "{response:?}");
+}
+
+/// Waits until exactly these configs are set for a group.
+async fn wait_configs(cluster: &KafkaCluster, group: &str, wanted: &[&str]) {
+    let resource = DescribeConfigsResource::default()
+        .with_resource_type(GROUP)
+        .with_resource_name(group.to_owned().into())
+        .with_configuration_keys(None);
+    let request = DescribeConfigsRequest::default().with_resources(vec![resource]);
+    poll_until("the group has its configs", async || {
+        let response = cluster.admin(4, &request).await;
+        let configs = response.results[0].configs.iter();
+        let own = configs.filter(|config| config.config_source == 8);
+        let own = own.map(|config| format!("{}={}", config.name, config.value.as_ref().unwrap()));
+        let mut own: Vec<String> = own.collect();
+        own.sort();
+        (own == wanted)
+            .then_some(())
+            .ok_or_else(|| format!("{own:?}"))
+    })
+    .await;
+}
+
+/// Api key of OffsetFetch.
+const OFFSET_FETCH: i16 = 9;
+
+/// Makes every group of an OffsetFetch answer an error.
+fn refused_offsets(code: i16) -> Action {
+    Action::ReplaceAnswer(on_answer(move |answer: &mut OffsetFetchResponse| {
+        for group in &mut answer.groups {
+            group.error_code = code;
+            group.topics.clear();
+        }
+    }))
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn offsets_that_are_not_known_now_are_not_taken_for_none() {
+    let turn = pairs::proxied_pair().await;
+    let (source, destination) = (turn.source, turn.destination);
+    let (topic, group) = (unique("late-offsets"), unique("late-offsets-g"));
+    source.create_topic(&topic, 2, 1, &[]).await;
+    for partition in 0..2 {
+        produce(source, &topic, partition, &records(1, 100)).await;
+    }
+    commit(source, &group, &[(&topic, 0, 10)], "").await;
+    let mut daemon = start(source, destination, &[&topic], "late-offsets-g");
+    wait_offset(destination, &group, &topic, 10).await;
+    // An open commit in one partition hides no finished commit.
+    let id = unique("late-offsets");
+    let options = ProducerOptions::default().transactional(&id);
+    let direct = source.direct_bootstrap();
+    let producer = Producer::new(&direct, &options).await;
+    producer.begin().await;
+    producer.produce(&topic, 0, &records(2, 1)).await;
+    producer.send_offset(&direct, &group, &topic, 40).await;
+    commit(source, &group, &[(&topic, 1, 90)], "").await;
+    poll_until("the finished commit arrives", async || {
+        let found = offset(destination, &group, &topic, 1).await;
+        (found == Some(90))
+            .then_some(())
+            .ok_or_else(|| format!("{found:?}"))
+    })
+    .await;
+    poll_until("the open commit is counted", async || {
+        let name = "truemirror_group_offsets_skipped_total";
+        let count = daemon.metric_sum(name, &[("reason", "unstable")]).await;
+        (count >= 2.0)
+            .then_some(())
+            .ok_or_else(|| count.to_string())
+    })
+    .await;
+    assert_eq!(offset(destination, &group, &topic, 0).await, Some(10));
+    producer.commit().await;
+    wait_offset(destination, &group, &topic, 40).await;
+    // And two that hear COORDINATOR_NOT_AVAILABLE instead of offsets.
+    let refused = Rule::on(OFFSET_FETCH, refused_offsets(15));
+    source.proxy().add_and_meet(refused).await;
+    commit(source, &group, &[(&topic, 0, 50)], "").await;
+    let failures = ("truemirror_sync_failures_total", [("task", "groups")]);
+    let before = daemon.metric_sum(failures.0, &failures.1).await;
+    poll_until("rounds fail", async || {
+        let count = daemon.metric_sum(failures.0, &failures.1).await - before;
+        (count >= 2.0)
+            .then_some(())
+            .ok_or_else(|| count.to_string())
+    })
+    .await;
+    assert_eq!(offset(destination, &group, &topic, 0).await, Some(40));
+    let shown = done(&mut daemon, &["describe", "--mirror", "test"]).await;
+    let words =
+        format!("mirror test, groups: group {group} at the source: COORDINATOR_NOT_AVAILABLE");
+    assert!(shown.contains(&words), "{words} in\n{shown}");
+    source.proxy().clear();
+    wait_offset(destination, &group, &topic, 50).await;
+    poll_until("describe is without it", async || {
+        let shown = done(&mut daemon, &["describe", "--mirror", "test"]).await;
+        (!shown.contains("mirror test, groups"))
+            .then_some(())
+            .ok_or(shown)
+    })
+    .await;
+    // It passed, and nobody was woken for it.
+    assert_eq!(daemon.warnings(), Vec::<String>::new());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_source_that_is_frozen_at_the_start_is_synced_when_it_is_back() {
+    let turn = pairs::proxied_pair().await;
+    let (source, destination) = (turn.source, turn.destination);
+    let (topic, group) = (unique("frozen-source"), unique("frozen-source-g"));
+    source.create_topic(&topic, 1, 1, &[]).await;
+    produce(source, &topic, 0, &records(1, 100)).await;
+    commit(source, &group, &[(&topic, 0, 70)], "").await;
+    source.pause(1);
+    let daemon = start(source, destination, &[&topic], "frozen-source-g");
+    daemon.wait_logged(&["WARN", "cannot be reached"]).await;
+    source.resume(1);
+    wait_offset(destination, &group, &topic, 70).await;
+}
+
+/// For `tests/run full`: a broker restarts, and Java applications run.
+mod long {
+    use std::path::Path;
+    use std::process::Stdio;
+
+    use crate::brokers::protocol;
+    use kafka_protocol::messages::ListGroupsRequest;
+    use tokio::process::Command;
+
+    use super::*;
+    use crate::support::checker::read_all;
+    use crate::support::kafka::ClusterOptions;
+    use crate::support::producer::TestRecord;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn configs_of_groups_follow_the_source_and_only_copies_are_removed() {
+        const RESET: &str = "share.auto.offset.reset";
+        const EARLIEST: &str = "share.auto.offset.reset=earliest";
+        const OWN: &str = "share.isolation.level=read_committed";
+        // The mirrors of other tests would copy the configs of these groups between shared clusters.
+        let start_cluster = |name| KafkaCluster::start(ClusterOptions::version(name, "4.4.0"));
+        let (source, destination) = &tokio::join!(
+            start_cluster("group-configs-a"),
+            start_cluster("group-configs-b")
+        );
+        let (topic, left_out) = (unique("group-configs"), unique("left-out"));
+        // The group has never had a member.
+        let group = format!("{topic}-g");
+        source.create_topic(&topic, 1, 1, &[]).await;
+        for group in [&left_out, &group] {
+            configure(source, group, RESET, Some("earliest")).await;
+        }
+        configure(
+            destination,
+            &group,
+            "share.isolation.level",
+            Some("read_committed"),
+        )
+        .await;
+        wait_configs(source, &group, &[EARLIEST]).await;
+        let mut daemon = start(source, destination, &[&topic], &topic);
+        wait_configs(destination, &group, &[EARLIEST, OWN]).await;
+        wait_configs(destination, &left_out, &[]).await;
+        let (_, printed) = check(&daemon.config_file(), &["--json"]).await;
+        assert!(printed.contains("AlterConfigs for 1 groups"), "{printed}");
+        assert_eq!(daemon.warnings(), Vec::<String>::new());
+
+        daemon.kill();
+        configure(source, &group, RESET, None).await;
+        wait_configs(source, &group, &[]).await;
+        let rows = planned(&std::fs::read_to_string(daemon.config_file()).unwrap()).await;
+        let rows: Vec<_> = (rows.iter().filter(|row| row["what"] == "group config"))
+            .map(|row| {
+                (
+                    row["name"].as_str().unwrap(),
+                    row["action"].as_str().unwrap(),
+                )
+            })
+            .collect();
+        assert_eq!(rows, [(&*format!("{group} {RESET}"), "remove")]);
+        daemon.start_again();
+        wait_configs(destination, &group, &[OWN]).await;
+    }
+
+    /// Runs `tests/kafka/streams/Count.java` until its group has committed the end of `in`.
+    async fn count(cluster: &KafkaCluster) {
+        let kafka = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/kafka");
+        let libs = kafka.join("target/streams");
+        let mut maven = Command::new("mvn");
+        maven.args(["-q", "-B", "dependency:copy-dependencies", "-f"]);
+        maven.arg(kafka.join("streams/pom.xml"));
+        maven.arg(format!("-DoutputDirectory={}", libs.display()));
+        static FETCHED: tokio::sync::OnceCell<bool> = tokio::sync::OnceCell::const_new();
+        assert!(
+            *FETCHED
+                .get_or_init(async || maven.status().await.unwrap().success())
+                .await
+        );
+        let state = tempfile::tempdir().unwrap();
+        let mut application = Command::new("java")
+            .args(["-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-cp"])
+            .args([libs.join("*"), kafka.join("streams/Count.java")])
+            .args([&cluster.direct_bootstrap(), "app", "in", "out"])
+            .arg(state.path())
+            .stdin(Stdio::piped())
+            .kill_on_drop(true)
+            .spawn()
+            .unwrap();
+        let end = end_of(cluster, "in").await;
+        poll_until("the application has read its input", async || {
+            assert_eq!(application.try_wait().unwrap(), None);
+            let found = offset(cluster, "app", "in", 0).await;
+            (found == Some(end))
+                .then_some(())
+                .ok_or_else(|| format!("{found:?}"))
+        })
+        .await;
+        assert!(application.wait().await.unwrap().success());
+        let groups = cluster.admin(5, &ListGroupsRequest::default()).await.groups;
+        let group = groups
+            .iter()
+            .find(|group| *group.group_id == *"app")
+            .unwrap();
+        assert_eq!(group.group_type.to_lowercase(), "streams");
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_streams_application_counts_each_record_once_there_and_back() {
+        let options = |name| {
+            ClusterOptions::version(name, "4.4.0")
+                .with("group.streams.initial.rebalance.delay.ms", "0")
+        };
+        let (a, b) = tokio::join!(
+            KafkaCluster::start(options("streams-a")),
+            KafkaCluster::start(options("streams-b"))
+        );
+        let topics = ["in", "out", "app-counts-changelog"];
+        for topic in ["in", "out"] {
+            a.create_topic(topic, 1, 1, &[]).await;
+        }
+        configure(&a, "app", "streams.num.standby.replicas", Some("1")).await;
+        let input = vec![TestRecord::new("key", "value"); 10];
+        for (active, passive) in [(&a, &b), (&b, &a)] {
+            produce(active, "in", 0, &input).await;
+            count(active).await;
+            let mut daemon = start(active, passive, &topics, "app");
+            arrives(active, passive, &topics).await;
+            wait_offset(passive, "app", "in", end_of(active, "in").await).await;
+            wait_configs(passive, "app", &["streams.num.standby.replicas=1"]).await;
+            for topic in topics {
+                stop_and_time(&mut daemon, topic, 1).await;
+                (daemon.wait_logged(&["topic has its own configs again", topic])).await;
+            }
+        }
+        produce(&a, "in", 0, &input).await;
+        count(&a).await;
+        let counts = read_all(&a.direct_bootstrap(), "out", "read_committed").await;
+        assert_eq!(counts.len(), 30, "{counts:#?}");
+        for number in 1..=30 {
+            let words = format!("count {number}.");
+            assert!(
+                counts.iter().any(|record| record.contains(&words)),
+                "{counts:#?}"
+            );
+        }
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn each_group_is_committed_at_its_own_coordinator_which_may_go_and_come_back() {
+        let turn = protocol::proxied_pair().await;
+        let (source, destination) = (turn.source, turn.destination);
+        let topic = unique("two-coordinators");
+        source.create_topic(&topic, 1, 2, &[]).await;
+        produce(source, &topic, 0, &records(1, 100)).await;
+        let mut groups = Vec::new();
+        let mut of_first = 0;
+        while groups.len() < 10 {
+            let group = unique("two-coordinators-g");
+            let first = coordinator(destination, &group).await == 1;
+            if first == (of_first < 5) {
+                of_first += u32::from(first);
+                groups.push(group);
+            }
+        }
+        let wanted = async |offset: i64| {
+            for (number, group) in (0..).zip(&groups) {
+                commit(source, group, &[(&topic, 0, offset + number)], "").await;
+            }
+        };
+        let arrives = async |offset: i64| {
+            for (number, group) in (0..).zip(&groups) {
+                wait_offset(destination, group, &topic, offset + number).await;
+            }
+        };
+        wanted(10).await;
+        let (from, to) = (source.bootstrap(), destination.bootstrap());
+        let extra = "[mirror.groups]\ninterval = \"200ms\"\ninclude = [\"two-coordinators-g.*\"]\n";
+        let one_server = to.split(',').next().unwrap();
+        let _daemon = Daemon::start(&config(&from, one_server, &[&topic], extra));
+        arrives(10).await;
+        destination.stop(1).await;
+        wanted(30).await;
+        destination.start_again(1);
+        arrives(30).await;
+    }
+}

@@ -1,0 +1,6 @@
+//! Metrics, alerts and the status page of a running mirror.
+
+mod gauges;
+mod metrics_and_load;
+mod prometheus;
+mod status_page;

@@ -1,0 +1,158 @@
+//! The status page of real processes. `tests/without_brokers` has the other tests of the page.
+
+use crate::support::browser::{document, text};
+use crate::support::daemon::Daemon;
+use crate::support::kafka::unique;
+use crate::support::pairs::proxied_pair;
+use crate::support::poll_until;
+use crate::support::producer::TestRecord;
+use crate::support::proxy::Mode;
+use crate::support::status::{wait_failed, wait_mirrored};
+use crate::support::steps::{produce, start};
+
+/// Opens the page until its first line begins with `headline`, and it has `words` somewhere.
+async fn shows(daemon: &mut Daemon, headline: &str, words: &str) -> String {
+    let url = format!("http://{}/", daemon.http_addr().await);
+    poll_until(words, async || {
+        let page = document(&url).await;
+        let found = text(&page, "headline");
+        (found.starts_with(headline) && page.contains(words))
+            .then_some(page)
+            .ok_or(found)
+    })
+    .await
+}
+
+#[tokio::test]
+async fn the_page_follows_a_mirror_through_a_failure_and_the_loss_of_its_source() {
+    let turn = proxied_pair().await;
+    let (source, destination) = (turn.source, turn.destination);
+    let (good, bad) = (unique("page-good"), unique("page-bad"));
+    source.create_topic(&good, 1, 1, &[]).await;
+    let mut daemon = start(source, destination, &[&good, &bad]);
+    wait_mirrored(&mut daemon, &good, 0).await;
+    shows(
+        &mut daemon,
+        "1 of 1 partition",
+        r#"<p class="quiet">Nothing.</p>"#,
+    )
+    .await;
+
+    daemon.kill();
+    for (cluster, key) in [(source, "key"), (destination, "<img src=x>")] {
+        cluster.create_topic(&bad, 1, 1, &[]).await;
+        produce(cluster, &bad, 0, &[TestRecord::new(key, "value")]).await;
+    }
+    daemon.start_again();
+    wait_failed(&mut daemon, &bad, 0, &["differ"]).await;
+    let page = shows(
+        &mut daemon,
+        "1 of 2 partitions mirror; 1 FAILED",
+        "&lt;img src=x&gt;",
+    )
+    .await;
+    assert!(!page.contains("<img"), "{page}");
+
+    source.proxy().set_mode_of_all(Mode::Refuse);
+    let is_gone = |status: &serde_json::Value| status["mirrors"][0]["source"]["reachable"] == false;
+    daemon.wait_until("the source is gone", is_gone).await;
+    shows(
+        &mut daemon,
+        "0 of 2 partitions mirror",
+        "<code>truemirror stop --mirror test --all</code>",
+    )
+    .await;
+}
+
+/// For `tests/run full`: these tests wait for samples of the history, or for thousands of partitions.
+mod long {
+    use super::*;
+    use crate::support::daemon::{config, member};
+    use crate::support::kafka::{ClusterOptions, KafkaCluster, shared_pair};
+    use crate::support::steps::{wait_mirroring, wait_shared};
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn the_page_shows_five_thousand_partitions() {
+        let wide = |name| {
+            let options = ClusterOptions {
+                heap_mib: 1_024,
+                ..ClusterOptions::new(name)
+            };
+            KafkaCluster::start(
+                options
+                    .with("broker.session.timeout.ms", "60000")
+                    .with("log.retention.check.interval.ms", "300000"),
+            )
+        };
+        let (source, destination) = tokio::join!(wide("wide-source"), wide("wide-destination"));
+        for number in 0..20 {
+            source
+                .create_topic(&format!("wide-{number}"), 250, 1, &[])
+                .await;
+        }
+        let text = config(
+            &source.bootstrap(),
+            &destination.bootstrap(),
+            &["wide-.*"],
+            "",
+        );
+        let mut daemon = Daemon::start(&text.replace("interval = \"1s\"", "interval = \"30s\""));
+        // Each look at the status would delay a debug build.
+        poll_until("all partitions mirror", async || {
+            let count = daemon.log_lines_with(&["mirroring mirror="]).len();
+            (count >= 5_000)
+                .then_some(())
+                .ok_or_else(|| count.to_string())
+        })
+        .await;
+        shows(
+            &mut daemon,
+            "5,000 of 5,000 partitions mirror.",
+            "5,000 MIRRORING",
+        )
+        .await;
+    }
+
+    async fn history(daemon: &mut Daemon) -> serde_json::Value {
+        let (_, body) = daemon.get("/api/v1/history").await.unwrap();
+        serde_json::from_str(&body).unwrap()
+    }
+
+    async fn wait_for_a_sample(daemon: &mut Daemon) {
+        let mut samples = async || {
+            let history = history(daemon).await;
+            history["mirrors"][0]["age_seconds"]
+                .as_array()
+                .map(Vec::len)
+        };
+        let before = samples().await;
+        poll_until("a sample", async || {
+            (samples().await > before)
+                .then_some(())
+                .ok_or_else(String::new)
+        })
+        .await;
+    }
+
+    #[tokio::test]
+    async fn the_page_speaks_for_all_processes_and_names_a_missing_one() {
+        const WELL: &str =
+            "4 of 4 partitions mirror. If the source died now, no record would be missing.";
+        let (source, destination) = shared_pair().await;
+        let topic = unique("page");
+        source.create_topic(&topic, 4, 1, &[]).await;
+        let config = config(&source.bootstrap(), &destination.bootstrap(), &[&topic], "");
+        let [mut one, mut other] =
+            ["one", "other"].map(|name| Daemon::start(&member(&config, name, "")));
+        wait_shared(&mut [&mut one, &mut other], 4).await;
+        wait_for_a_sample(&mut one).await;
+        let page = shows(&mut one, WELL, "Lag of process one").await;
+        assert_eq!(text(&page, "headline"), WELL);
+
+        other.kill();
+        wait_mirroring(&mut [&mut one], 4).await;
+        wait_for_a_sample(&mut one).await;
+        let page = shows(&mut one, WELL, "Process other is missing").await;
+        assert_eq!(text(&page, "headline"), WELL);
+    }
+}

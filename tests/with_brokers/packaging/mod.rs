@@ -1,0 +1,3 @@
+//! The installed packages at work.
+
+mod install;

@@ -1,0 +1,8 @@
+//! Several processes at one destination, and reloads of their configuration.
+
+mod deployments;
+mod membership;
+mod random_faults;
+mod reload;
+mod sidecars;
+pub(crate) mod single_writer;

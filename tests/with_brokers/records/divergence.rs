@@ -1,0 +1,494 @@
+//! Sources whose logs were replaced: restored from a copy, cut by an unclean election, answered wrongly. It is found before a wrong
+//! record is appended. Also what no copier should trip over: leaders that move without data, forgotten producers, old formats, bombs.
+
+use std::net::SocketAddr;
+use std::path::Path;
+use std::process::Command;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use bytes::{Buf, BufMut, Bytes, BytesMut};
+use kafka_protocol::messages::describe_producers_request::TopicRequest;
+use kafka_protocol::messages::{DescribeProducersRequest, FetchRequest, RequestHeader, TopicName};
+use kafka_protocol::protocol::{Decodable, HeaderVersion, StrBytes};
+use truemirror::domain::types::Codec;
+use truemirror::wire::encode::{BatchOptions, encode_batch};
+use truemirror::wire::records::Record;
+
+use crate::support::checker::read_all;
+use crate::support::client;
+use crate::support::daemon::{Daemon, config};
+use crate::support::ends::{ends, wait_for_same_end};
+use crate::support::kafka::{ClusterOptions, KafkaCluster, shared_pair, unique};
+use crate::support::pairs::{Kind, Turn, proxied_pair, take_turn, three_sources};
+use crate::support::poll_until;
+use crate::support::process::resident_bytes;
+use crate::support::producer::{Producer, ProducerOptions, TestRecord, records};
+use crate::support::proxy::{Action, Rule};
+use crate::support::raw::{FETCH, on_fetch_answer, produce_raw};
+use crate::support::status::{is_in, reason, wait_failed, wait_mirrored};
+use crate::support::steps::{arrives, end_of, produce, start, trim, wait_in};
+
+/// A source behind a proxy, and a destination that forgets producers and looks for old segments as often as it can.
+async fn pair() -> Turn {
+    static KIND: Kind<2> = Kind::new(1);
+    let destination = ClusterOptions::new("divergence-destination")
+        .with("producer.id.expiration.ms", "2000")
+        .with("producer.id.expiration.check.interval.ms", "500")
+        .with("log.retention.check.interval.ms", "1000");
+    take_turn(
+        &KIND,
+        ClusterOptions::new("divergence-source").proxied(),
+        destination,
+    )
+    .await
+}
+
+/// What stands in the destination, which nothing may change.
+async fn content(destination: &KafkaCluster, topic: &str) -> (i64, Vec<String>) {
+    let all = read_all(&destination.direct_bootstrap(), topic, "read_uncommitted").await;
+    (end_of(destination, topic).await, all)
+}
+
+/// One record, compressed.
+fn gzip_batch(record: &TestRecord) -> Vec<u8> {
+    let record = Record {
+        offset: 0,
+        timestamp: 1_700_000_000_000,
+        key: record.key.clone().map(Bytes::from),
+        value: record.value.clone().map(Bytes::from),
+        headers: Vec::new(),
+    };
+    let batch = encode_batch(&[record], 0, &BatchOptions::plain(Codec::Gzip));
+    batch.unwrap().to_vec()
+}
+
+/// How many producers the leader of partition 0 knows.
+async fn known_producers(leader: SocketAddr, topic: &str) -> Result<usize, String> {
+    let topic = TopicRequest::default()
+        .with_name(TopicName(StrBytes::from_string(topic.to_owned())))
+        .with_partition_indexes(vec![0]);
+    let request = DescribeProducersRequest::default().with_topics(vec![topic]);
+    let answer = client::call(leader, 0, &request, Duration::from_secs(10)).await?;
+    Ok(answer.topics[0].partitions[0].active_producers.len())
+}
+
+fn copy(from: &Path, to: &Path) {
+    let done = Command::new("cp")
+        .arg("-a")
+        .arg(from)
+        .arg(to)
+        .status()
+        .unwrap();
+    assert!(done.success());
+}
+
+// ---- logs that were replaced
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_source_that_shows_again_what_was_removed_on_both_sides_is_waited_for() {
+    let (source, destination) = shared_pair().await;
+    let topic = unique("again");
+    source.create_topic(&topic, 1, 1, &[]).await;
+    produce(source, &topic, 0, &records(1, 20)).await;
+    let mut daemon = start(source, destination, &[&topic]);
+    wait_mirrored(&mut daemon, &topic, 0).await;
+    daemon.kill();
+    // As a leader of the source would have it that has not heard yet of the removal.
+    trim(destination, &topic, 10).await;
+    daemon.start_again();
+    daemon
+        .wait_until("it says what it waits for", |status| {
+            reason(status, &topic, 0).contains("the new leader at the source does not know yet")
+        })
+        .await;
+    trim(source, &topic, 10).await;
+    produce(source, &topic, 0, &records(2, 5)).await;
+    wait_mirrored(&mut daemon, &topic, 0).await;
+    arrives(source, destination, &[&topic]).await;
+    assert_eq!(daemon.log_lines_with(&["FAILED"]), Vec::<String>::new());
+}
+
+// ---- answers
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_log_start_beyond_the_records_of_its_answer_trims_nothing() {
+    let turn = pair().await;
+    let topic = unique("topic");
+    turn.source.create_topic(&topic, 1, 1, &[]).await;
+    produce(turn.source, &topic, 0, &records(1, 10)).await;
+    let mut daemon = start(turn.source, turn.destination, &[&topic]);
+    wait_mirrored(&mut daemon, &topic, 0).await;
+    let wrong = on_fetch_answer(|answer| {
+        for partition in answer
+            .responses
+            .iter_mut()
+            .flat_map(|topic| &mut topic.partitions)
+        {
+            partition.log_start_offset = 500;
+        }
+    });
+    let rule = Rule::on(FETCH, Action::ReplaceAnswer(wrong)).once();
+    produce(turn.source, &topic, 0, &records(2, 1)).await;
+    turn.source.proxy().add_and_meet(rule).await;
+    produce(turn.source, &topic, 0, &records(3, 10)).await;
+    arrives(turn.source, turn.destination, &[&topic]).await;
+    wait_in(&mut daemon, &topic, 0, "MIRRORING").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_last_epoch_is_told_while_idle() {
+    let turn = pair().await;
+    let topic = unique("topic");
+    turn.source.create_topic(&topic, 1, 1, &[]).await;
+    produce(turn.source, &topic, 0, &records(1, 10)).await;
+    let mut daemon = start(turn.source, turn.destination, &[&topic]);
+    wait_mirrored(&mut daemon, &topic, 0).await;
+    let seen: Arc<Mutex<Vec<(i64, i32)>>> = Arc::default();
+    let told = Arc::clone(&seen);
+    let watch = move |frame: &[u8]| {
+        let version = i16::from_be_bytes([frame[2], frame[3]]);
+        let mut rest = Bytes::copy_from_slice(frame);
+        RequestHeader::decode(&mut rest, FetchRequest::header_version(version)).unwrap();
+        let request = FetchRequest::decode(&mut rest, version).unwrap();
+        let asked = request.topics.iter().flat_map(|topic| &topic.partitions);
+        told.lock()
+            .unwrap()
+            .extend(asked.map(|one| (one.fetch_offset, one.last_fetched_epoch)));
+        None
+    };
+    turn.source
+        .proxy()
+        .add(Rule::on(FETCH, Action::AnswerItself(Arc::new(watch))));
+    // A session tells what has changed only: all of it is told by the first request of a new one.
+    turn.source.proxy().cut_connections(None);
+    poll_until("a request that names the partition", async || {
+        let found = seen
+            .lock()
+            .unwrap()
+            .iter()
+            .any(|(offset, epoch)| *offset == 10 && *epoch >= 0);
+        if found {
+            Ok(())
+        } else {
+            Err(format!("{:?}", seen.lock().unwrap()))
+        }
+    })
+    .await;
+    let all = seen.lock().unwrap().clone();
+    // The comparison of logs reads without it.
+    assert!(
+        all.iter()
+            .filter(|(offset, _)| *offset == 10)
+            .all(|(_, epoch)| *epoch >= 0),
+        "{all:?}"
+    );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_message_set_of_an_old_format_stops_its_partition() {
+    let turn = pair().await;
+    let (topic, good) = (unique("topic"), unique("topic-good"));
+    for topic in [&topic, &good] {
+        turn.source.create_topic(topic, 1, 1, &[]).await;
+        produce(turn.source, topic, 0, &records(1, 5)).await;
+    }
+    let mut daemon = start(turn.source, turn.destination, &[&topic, &good]);
+    for topic in [&topic, &good] {
+        wait_mirrored(&mut daemon, topic, 0).await;
+    }
+    // One message of format 1 (offset, size, CRC, magic, attributes, timestamp, key, value), then what was there. Who reads from
+    // an earlier offset on is told the truth.
+    let old = on_fetch_answer(|answer| {
+        for partition in answer
+            .responses
+            .iter_mut()
+            .flat_map(|topic| &mut topic.partitions)
+        {
+            if let Some(records) = partition.records.take_if(|records| {
+                records.starts_with(&5_i64.to_be_bytes())
+                    && records.windows(9).any(|window| window == b"old times")
+            }) {
+                let mut set = BytesMut::new();
+                set.put_i64(5);
+                set.put_i32(22);
+                set.put_u32(0);
+                set.put_i8(1);
+                set.put_i8(0);
+                set.put_i64(1_700_000_000_000);
+                set.put_i32(-1);
+                set.put_i32(-1);
+                set.put_slice(&records);
+                partition.records = Some(set.freeze());
+            }
+        }
+    });
+    turn.source
+        .proxy()
+        .add_and_meet(Rule::on(FETCH, Action::ReplaceAnswer(old)))
+        .await;
+    produce(turn.source, &topic, 0, &[TestRecord::new("k", "old times")]).await;
+    produce(turn.source, &good, 0, &records(2, 5)).await;
+    wait_failed(&mut daemon, &topic, 0, &["offset 5", "record format 1"]).await;
+    assert_eq!(end_of(turn.destination, &topic).await, 5);
+    arrives(turn.source, turn.destination, &[&good]).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_bomb_is_copied_as_it_is_and_not_inflated_where_it_would_have_to_be() {
+    let (source, destination) = shared_pair().await;
+    let (topic, stamped) = (unique("topic"), unique("topic-stamped"));
+    source.create_topic(&topic, 1, 1, &[]).await;
+    source
+        .create_topic(
+            &stamped,
+            1,
+            1,
+            &[("message.timestamp.type", "LogAppendTime")],
+        )
+        .await;
+    let text = config(
+        &source.bootstrap(),
+        &destination.bootstrap(),
+        &[&topic, &stamped],
+        "",
+    );
+    let mut daemon = Daemon::start(&text);
+    // 100 MiB of zeros in one record: about a hundred KiB of gzip.
+    let bomb = TestRecord {
+        value: Some(vec![0; 100 << 20]),
+        ..TestRecord::new("bomb", "")
+    };
+    for topic in [&topic, &stamped] {
+        let batch = gzip_batch(&bomb);
+        assert!(batch.len() < 1_000_000, "{}", batch.len());
+        produce_raw(source, topic, 0, batch).await.unwrap();
+        produce(source, topic, 0, &records(1, 5)).await;
+    }
+    let (from, to) = (source.direct_bootstrap(), destination.direct_bootstrap());
+    wait_for_same_end(&from, &to, &[&topic]).await;
+    wait_mirrored(&mut daemon, &topic, 0).await;
+    assert_eq!(end_of(destination, &topic).await, 6);
+    wait_failed(&mut daemon, &stamped, 0, &["offset 0", "limits.memory"]).await;
+    assert_eq!(end_of(destination, &stamped).await, 0);
+    let resident = resident_bytes(daemon.pid().unwrap()).unwrap();
+    assert!(resident < 200 << 20, "{resident} bytes");
+}
+
+// ---- a destination that forgets
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_destination_that_forgets_producers_gets_every_record_once() {
+    let turn = pair().await;
+    let topic = unique("topic");
+    turn.source.create_topic(&topic, 1, 1, &[]).await;
+    let producer = Producer::new(
+        &turn.source.direct_bootstrap(),
+        &ProducerOptions::default().idempotent(),
+    )
+    .await;
+    producer.produce(&topic, 0, &records(1, 5)).await;
+    let mut daemon = start(turn.source, turn.destination, &[&topic]);
+    wait_mirrored(&mut daemon, &topic, 0).await;
+    // Until the broker has forgotten us.
+    let leader = turn.destination.internal_address(1);
+    poll_until("the producer is forgotten", async || {
+        let known = known_producers(leader, &topic).await?;
+        if known == 0 {
+            Ok(())
+        } else {
+            Err(format!("{known} known"))
+        }
+    })
+    .await;
+    producer.produce(&topic, 0, &records(2, 5)).await;
+    arrives(turn.source, turn.destination, &[&topic]).await;
+    let refused = [("code", "OUT_OF_ORDER_SEQUENCE_NUMBER")];
+    assert_eq!(
+        daemon
+            .metric_sum("truemirror_append_errors_total", &refused)
+            .await,
+        0.0
+    );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn old_records_outlive_the_destinations_retention_and_a_late_start_is_kept() {
+    let turn = pair().await;
+    let (old, late) = (unique("topic"), unique("topic-late"));
+    for topic in [&old, &late] {
+        // The segments roll at once, so that there is something to delete.
+        let configs = [("retention.ms", "-1"), ("segment.ms", "1000")];
+        turn.source.create_topic(topic, 1, 1, &configs).await;
+        let dated: Vec<_> = (0..10)
+            .map(|index| TestRecord {
+                timestamp: Some(980_000_000_000 + index * 5_000),
+                ..TestRecord::new("k", "2001")
+            })
+            .collect();
+        for record in dated {
+            produce(turn.source, topic, 0, &[record]).await;
+        }
+    }
+    trim(turn.source, &late, 4).await;
+    let mut daemon = start(turn.source, turn.destination, &[&old, &late]);
+    for topic in [&old, &late] {
+        wait_mirrored(&mut daemon, topic, 0).await;
+    }
+    // The broker has looked for what it may delete: it says so in its log when it deletes, and nothing else tells.
+    let scans = Duration::from_secs(4);
+    tokio::time::sleep(scans).await;
+    arrives(turn.source, turn.destination, &[&old, &late]).await;
+    let start = ends(&turn.destination.bootstrap(), &old, "read_committed").await[&0].0;
+    assert_eq!(start, 0);
+    let status = daemon.status().await.unwrap();
+    assert!(is_in(&status, &old, 0, "MIRRORING"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_hole_at_the_end_of_the_log_is_filled_once_a_batch_stands_behind_it() {
+    let turn = pair().await;
+    let topic = unique("trailing");
+    turn.source.create_topic(&topic, 1, 1, &[]).await;
+    produce(turn.source, &topic, 0, &records(1, 10)).await;
+    let mut daemon = start(turn.source, turn.destination, &[&topic]);
+    wait_mirrored(&mut daemon, &topic, 0).await;
+    // The source's log has no batch at offsets 10 to 14, as after a compaction.
+    let cleaned = on_fetch_answer(|answer| {
+        for partition in answer
+            .responses
+            .iter_mut()
+            .flat_map(|topic| &mut topic.partitions)
+        {
+            let Some(records) = &mut partition.records else {
+                continue;
+            };
+            while (10_i64..15).any(|at| records.starts_with(&at.to_be_bytes())) {
+                // The length of a batch stands behind its base offset, and counts from there on.
+                let length = i32::from_be_bytes(records[8..12].try_into().unwrap());
+                records.advance((12 + length as usize).min(records.len()));
+            }
+            partition.records.take_if(|records| records.is_empty());
+        }
+    });
+    turn.source
+        .proxy()
+        .add_and_meet(Rule::on(FETCH, Action::ReplaceAnswer(cleaned)))
+        .await;
+    let ends_at = async |offset: i64| {
+        poll_until("the end of the copy", async || {
+            let end = end_of(turn.destination, &topic).await;
+            if end == offset {
+                Ok(())
+            } else {
+                Err(end.to_string())
+            }
+        })
+        .await;
+    };
+    produce(turn.source, &topic, 0, &records(2, 5)).await;
+    // An empty answer does not prove that an offset has no record.
+    daemon
+        .wait_until("the missing batch is reported", |status| {
+            reason(status, &topic, 0).contains("gives no batch from offset 10 on")
+        })
+        .await;
+    ends_at(10).await;
+    produce(turn.source, &topic, 0, &records(3, 5)).await;
+    ends_at(20).await;
+    let (end, seen) = content(turn.destination, &topic).await;
+    assert_eq!((end, seen.len()), (20, 15));
+    wait_in(&mut daemon, &topic, 0, "MIRRORING").await;
+}
+
+/// For `tests/run full`: brokers restart.
+mod long {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_source_that_was_restored_and_has_grown_again_is_found_where_it_differs() {
+        let turn = proxied_pair().await;
+        let (source, destination) = (turn.source, turn.destination);
+        let topic = unique("topic");
+        source.create_topic(&topic, 1, 1, &[]).await;
+        produce(source, &topic, 0, &records(1, 90)).await;
+        let mut daemon = start(source, destination, &[&topic]);
+        wait_mirrored(&mut daemon, &topic, 0).await;
+        source.stop(1).await;
+        // The log of the topic alone: the cluster's own metadata goes on.
+        let log = source.broker_log_dir(1).join(format!("{topic}-0"));
+        let kept = source.directory().join("kept");
+        copy(&log, &kept);
+        source.start_again(1);
+        source.wait_ready().await;
+        produce(source, &topic, 0, &records(2, 10)).await;
+        arrives(source, destination, &[&topic]).await;
+        source.stop(1).await;
+        std::fs::remove_dir_all(&log).unwrap();
+        copy(&kept, &log);
+        source.start_again(1);
+        source.wait_ready().await;
+        let before = content(destination, &topic).await;
+        produce(source, &topic, 0, &records(3, 15)).await;
+        wait_failed(&mut daemon, &topic, 0, &["offset 90"]).await;
+        assert_eq!(content(destination, &topic).await, before);
+        // And by one that has just begun.
+        daemon.kill();
+        daemon.start_again();
+        wait_failed(&mut daemon, &topic, 0, &["offset 90"]).await;
+        assert_eq!(content(destination, &topic).await, before);
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn leaders_move_without_data_and_an_unclean_one_replaces_records() {
+        let turn = three_sources().await;
+        let (source, destination) = (turn.source, turn.destination);
+        let (moved, topic) = (unique("topic"), unique("topic"));
+        source.create_topic(&moved, 1, 3, &[]).await;
+        let configs = [
+            ("unclean.leader.election.enable", "true"),
+            ("min.insync.replicas", "1"),
+        ];
+        source.create_topic(&topic, 1, 2, &configs).await;
+        for topic in [&moved, &topic] {
+            produce(source, topic, 0, &records(1, 10)).await;
+        }
+        let mut daemon = start(source, destination, &[&moved, &topic]);
+        for topic in [&moved, &topic] {
+            wait_mirrored(&mut daemon, topic, 0).await;
+        }
+        // Four times, and then there is something to copy.
+        for _ in 0..4 {
+            let leader = source.leader_of(&moved, 0).await;
+            source.move_leader(&moved, 0, leader % 3 + 1).await;
+        }
+        produce(source, &moved, 0, &records(2, 5)).await;
+        arrives(source, destination, &[&moved]).await;
+        wait_in(&mut daemon, &moved, 0, "MIRRORING").await;
+        // The follower misses ten records that are mirrored, and leads.
+        let leader = source.leader_of(&topic, 0).await;
+        let replicas = source.partitions(&topic).await.unwrap()[&0]
+            .replicas
+            .clone();
+        let follower = *replicas.iter().find(|id| **id != leader).unwrap();
+        source.stop(follower).await;
+        produce(source, &topic, 0, &records(3, 10)).await;
+        arrives(source, destination, &[&topic]).await;
+        let before = content(destination, &topic).await;
+        source.kill(leader);
+        source.start_again(follower);
+        source.wait_ready().await;
+        poll_until("the follower leads", async || {
+            let found = source.partitions(&topic).await?;
+            match found[&0].leader {
+                Some(found) if found == follower => Ok(()),
+                other => Err(format!("{other:?}")),
+            }
+        })
+        .await;
+        produce(source, &topic, 0, &records(4, 5)).await;
+        wait_failed(&mut daemon, &topic, 0, &["offset 10"]).await;
+        assert_eq!(content(destination, &topic).await, before);
+        wait_in(&mut daemon, &moved, 0, "MIRRORING").await;
+    }
+}

@@ -1,0 +1,11 @@
+//! The copy of records: batches, transactions, holes, gaps and backlogs.
+
+mod backlog;
+pub(crate) mod batches;
+mod consumers;
+mod copy;
+mod deleted_records;
+mod divergence;
+mod generated_sources;
+mod kills_in_holes;
+mod transactions_and_gaps;

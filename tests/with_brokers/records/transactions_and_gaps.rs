@@ -1,0 +1,864 @@
+//! Sources that are more than plain records, on real Kafka: transactions, holes, logs that begin above 0, times of the broker. What a
+//! read_committed consumer of the source sees is what any consumer of the destination sees. Must not break brokers: they are shared.
+
+use std::time::Duration;
+
+use kafka_protocol::messages::write_txn_markers_request::{
+    WritableTxnMarker, WritableTxnMarkerTopic,
+};
+use kafka_protocol::messages::{ProducerId, TopicName, WriteTxnMarkersRequest};
+use kafka_protocol::protocol::StrBytes;
+use truemirror::domain::append::producer_id;
+use truemirror::domain::types::TopicPartition;
+
+use crate::support::checker::{CheckOptions, assert_equal, read_all};
+use crate::support::client::call;
+use crate::support::daemon::{Daemon, config, series};
+use crate::support::ends::{ends, wait_for_same_end};
+use crate::support::kafka::{ConfigOf, KafkaCluster, shared_pair, unique};
+use crate::support::operate::done;
+use crate::support::poll_until;
+use crate::support::producer::{Producer, ProducerOptions, TestRecord, records};
+use crate::support::segments::batches;
+use crate::support::status::{is_in, partition, reason, wait_failed, wait_mirrored};
+use crate::support::steps::{
+    arrives, end_of, grow, produce, reconfigure, restart, start, trim, trim_partition, wait_in,
+};
+
+/// Compaction as soon as there is anything to clean.
+const CLEANED_AT_ONCE: [(&str, &str); 4] = [
+    ("cleanup.policy", "compact"),
+    ("segment.ms", "100"),
+    ("min.cleanable.dirty.ratio", "0"),
+    ("min.compaction.lag.ms", "0"),
+];
+
+/// Never cleaned, although by key.
+const NEVER_CLEANED: [(&str, &str); 2] = [
+    ("cleanup.policy", "compact"),
+    ("min.cleanable.dirty.ratio", "1"),
+];
+
+fn keyed(keys: &str) -> Vec<TestRecord> {
+    keys.chars()
+        .map(|key| TestRecord::new(&key.to_string(), "value"))
+        .collect()
+}
+
+async fn transactional(cluster: &KafkaCluster) -> Producer {
+    let mut options = ProducerOptions::default().transactional(&unique("id"));
+    // Longer than any test takes.
+    let timeout = ("transaction.timeout.ms".to_owned(), "600000".to_owned());
+    options.extra.push(timeout);
+    Producer::new(&cluster.direct_bootstrap(), &options).await
+}
+
+async fn transaction(
+    cluster: &KafkaCluster,
+    producer: &Producer,
+    topic: &str,
+    records: &[TestRecord],
+    commits: bool,
+) {
+    producer.begin().await;
+    let offsets = producer.produce(topic, 0, records).await;
+    if commits {
+        producer.commit().await;
+    } else {
+        producer.abort().await;
+    }
+    ends_with_marker(cluster, topic, offsets[offsets.len() - 1] + 1).await;
+}
+
+/// Waits until the log ends with a marker at this offset: it follows the answer to the commit.
+async fn ends_with_marker(cluster: &KafkaCluster, topic: &str, offset: i64) {
+    poll_until("the marker", async || {
+        let end = end_of(cluster, topic).await;
+        (end == offset + 1)
+            .then_some(())
+            .ok_or_else(|| format!("the log ends at {end}"))
+    })
+    .await;
+}
+
+/// Waits for equal ends, and compares every record by the rule for compacted topics.
+async fn arrives_compacted(source: &KafkaCluster, destination: &KafkaCluster, topic: &str) {
+    let (from, to) = (source.direct_bootstrap(), destination.direct_bootstrap());
+    wait_for_same_end(&from, &to, &[topic]).await;
+    let options = CheckOptions {
+        compacted: true,
+        ..CheckOptions::default()
+    };
+    assert_equal(&from, &to, &[topic], &options).await;
+}
+
+/// Writes records as one batch, which is sent as soon as it has all of them, however long they take to be handed over.
+async fn as_one_batch(cluster: &KafkaCluster, topic: &str, records: &[TestRecord]) {
+    let options = ProducerOptions {
+        linger: Duration::from_secs(10),
+        batch_num_messages: records.len(),
+        ..ProducerOptions::default()
+    };
+    let producer = Producer::new(&cluster.direct_bootstrap(), &options).await;
+    producer.produce(topic, 0, records).await;
+}
+
+/// Writes to a topic of [`CLEANED_AT_ONCE`] until its batches are as wanted: segments roll by time, but only on an append.
+async fn cleaned(cluster: &KafkaCluster, topic: &str, wanted: impl Fn(&[(i64, i64, i32)]) -> bool) {
+    let producer = Producer::new(&cluster.direct_bootstrap(), &ProducerOptions::default()).await;
+    poll_until("the cleaner", async || {
+        producer.produce(topic, 0, &keyed("r")).await;
+        let found = batches(cluster, topic, 0).await;
+        let found: Vec<_> = found
+            .iter()
+            .map(|batch| (batch.base_offset, batch.last_offset, batch.count))
+            .collect();
+        if wanted(&found) {
+            Ok(())
+        } else {
+            Err(format!("{found:?}"))
+        }
+    })
+    .await;
+}
+
+// ---- transactions
+
+#[tokio::test(flavor = "multi_thread")]
+async fn committed_and_aborted_transactions_and_plain_records() {
+    let (source, destination) = shared_pair().await;
+    let topic = unique("topic");
+    source.create_topic(&topic, 1, 1, &[]).await;
+    let producer = transactional(source).await;
+    transaction(source, &producer, &topic, &records(1, 5), true).await;
+    transaction(source, &producer, &topic, &records(2, 5), false).await;
+    produce(source, &topic, 0, &records(3, 5)).await;
+    let mut daemon = start(source, destination, &[&topic]);
+    arrives(source, destination, &[&topic]).await;
+    // And while it runs, over a restart.
+    transaction(source, &producer, &topic, &records(4, 5), false).await;
+    transaction(source, &producer, &topic, &records(5, 5), true).await;
+    arrives(source, destination, &[&topic]).await;
+    restart(&mut daemon).await;
+    transaction(source, &producer, &topic, &records(6, 5), true).await;
+    arrives(source, destination, &[&topic]).await;
+    wait_in(&mut daemon, &topic, 0, "MIRRORING").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_log_that_ends_with_a_marker_is_caught_up() {
+    let (source, destination) = shared_pair().await;
+    let topics = [unique("topic"), unique("topic")];
+    let names: Vec<&str> = topics.iter().map(String::as_str).collect();
+    for (topic, commits) in names.iter().zip([false, true]) {
+        source.create_topic(topic, 1, 1, &[]).await;
+        let producer = transactional(source).await;
+        transaction(source, &producer, topic, &records(1, 3), commits).await;
+    }
+    let mut daemon = start(source, destination, &names);
+    for _ in 0..2 {
+        for topic in &names {
+            wait_mirrored(&mut daemon, topic, 0).await;
+        }
+        arrives(source, destination, &names).await;
+        restart(&mut daemon).await;
+    }
+    assert_eq!(
+        read_all(&destination.bootstrap(), names[0], "read_uncommitted")
+            .await
+            .len(),
+        0
+    );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn interleaved_producers_one_of_which_aborts() {
+    let (source, destination) = shared_pair().await;
+    let topic = unique("topic");
+    source.create_topic(&topic, 1, 1, &[]).await;
+    let (a, b) = (transactional(source).await, transactional(source).await);
+    a.begin().await;
+    b.begin().await;
+    a.produce(&topic, 0, &keyed("a")).await;
+    b.produce(&topic, 0, &keyed("b")).await;
+    a.abort().await;
+    ends_with_marker(source, &topic, 2).await;
+    b.produce(&topic, 0, &keyed("c")).await;
+    b.commit().await;
+    ends_with_marker(source, &topic, 4).await;
+    // The same producer, which commits this time.
+    transaction(source, &a, &topic, &keyed("d"), true).await;
+    let _daemon = start(source, destination, &[&topic]);
+    arrives(source, destination, &[&topic]).await;
+    for isolation in ["read_committed", "read_uncommitted"] {
+        let seen = read_all(&destination.bootstrap(), &topic, isolation).await;
+        let offsets: Vec<_> = seen.iter().map(|line| &line[..11]).collect();
+        assert_eq!(offsets, ["0: offset 1", "0: offset 3", "0: offset 5"]);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn small_transactions_are_no_gaps() {
+    let (source, destination) = shared_pair().await;
+    let topic = unique("topic");
+    source.create_topic(&topic, 1, 1, &[]).await;
+    let producer = transactional(source).await;
+    for index in 0..50 {
+        transaction(
+            source,
+            &producer,
+            &topic,
+            &records(index, 1),
+            index % 5 != 0,
+        )
+        .await;
+    }
+    let mut daemon = start(source, destination, &[&topic]);
+    arrives(source, destination, &[&topic]).await;
+    let status = wait_in(&mut daemon, &topic, 0, "MIRRORING").await;
+    assert!(is_in(&status, &topic, 0, "MIRRORING"));
+    assert_eq!(
+        daemon.metric_sum("truemirror_gap_offsets_total", &[]).await,
+        0.0
+    );
+    assert_eq!(
+        daemon.metric_sum("truemirror_failures_total", &[]).await,
+        0.0
+    );
+    // 50 markers and 10 aborted records. The last answer may be on its way.
+    poll_until("all is counted", async || {
+        let filled = "truemirror_offsets_filled_total";
+        let mirrored = "truemirror_records_mirrored_total";
+        let found = [
+            daemon.metric_sum(filled, &[]).await,
+            daemon.metric_sum(mirrored, &[]).await,
+        ];
+        (found == [60.0, 40.0])
+            .then_some(())
+            .ok_or_else(|| format!("{found:?}"))
+    })
+    .await;
+}
+
+// ---- compaction
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_batch_that_lost_its_last_record_is_appended_once() {
+    let (source, destination) = shared_pair().await;
+    let topic = unique("topic");
+    source.create_topic(&topic, 1, 1, &CLEANED_AT_ONCE).await;
+    destination.create_topic(&topic, 1, 1, &NEVER_CLEANED).await;
+    as_one_batch(source, &topic, &keyed("abcd")).await;
+    produce(source, &topic, 0, &keyed("d")).await;
+    cleaned(source, &topic, |found| found[0] == (0, 3, 3)).await;
+    let mut daemon = start(source, destination, &[&topic]);
+    wait_mirrored(&mut daemon, &topic, 0).await;
+    arrives_compacted(source, destination, &topic).await;
+    let copied = batches(destination, &topic, 0).await;
+    assert_eq!(
+        (
+            copied[0].base_offset,
+            copied[0].last_offset,
+            copied[0].count
+        ),
+        (0, 2, 3)
+    );
+    assert!(
+        copied[1].control && copied[1].base_offset == 3,
+        "{copied:?}"
+    );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_empty_batch_is_stepped_over() {
+    let (source, destination) = shared_pair().await;
+    let topic = unique("topic");
+    source.create_topic(&topic, 1, 1, &CLEANED_AT_ONCE).await;
+    let one = Producer::new(
+        &source.bootstrap(),
+        &ProducerOptions::default().idempotent(),
+    )
+    .await;
+    let two = Producer::new(
+        &source.bootstrap(),
+        &ProducerOptions::default().idempotent(),
+    )
+    .await;
+    one.produce(&topic, 0, &keyed("xy")).await;
+    two.produce(&topic, 0, &keyed("xy")).await;
+    two.produce(&topic, 0, &keyed("z")).await;
+    cleaned(source, &topic, |found| found[0].2 == 0).await;
+    let mut daemon = start(source, destination, &[&topic]);
+    wait_mirrored(&mut daemon, &topic, 0).await;
+    arrives_compacted(source, destination, &topic).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_hole_of_twenty_thousand_offsets_is_crossed() {
+    let (source, destination) = shared_pair().await;
+    let topic = unique("topic");
+    source.create_topic(&topic, 1, 1, &CLEANED_AT_ONCE).await;
+    produce(source, &topic, 0, &keyed("a")).await;
+    let many: Vec<_> = std::iter::repeat_n(TestRecord::new("r", "value"), 20_000).collect();
+    let options = ProducerOptions::default().batches_of(500);
+    let producer = Producer::new(&source.bootstrap(), &options).await;
+    producer.produce(&topic, 0, &many).await;
+    cleaned(source, &topic, |found| {
+        found.windows(2).any(|pair| pair[1].0 - pair[0].1 > 15_000)
+    })
+    .await;
+    produce(source, &topic, 0, &keyed("c")).await;
+    let mut daemon = start(source, destination, &[&topic]);
+    wait_mirrored(&mut daemon, &topic, 0).await;
+    arrives_compacted(source, destination, &topic).await;
+    // The destination cleans at its own times, and is compared anew.
+    restart(&mut daemon).await;
+    produce(source, &topic, 0, &keyed("abc")).await;
+    wait_mirrored(&mut daemon, &topic, 0).await;
+    arrives_compacted(source, destination, &topic).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_destination_that_cleans_as_well_is_gone_on_with() {
+    let (source, destination) = shared_pair().await;
+    let topic = unique("cleaned");
+    source.create_topic(&topic, 1, 1, &CLEANED_AT_ONCE).await;
+    let mut daemon = start(source, destination, &[&topic]);
+    wait_in(&mut daemon, &topic, 0, "MIRRORING").await;
+    for round in 0..4 {
+        for keys in ["abcab", "cdabc", "aaaab"] {
+            produce(source, &topic, 0, &keyed(keys)).await;
+        }
+        cleaned(source, &topic, |found| {
+            let end = found.last().map_or(0, |batch| batch.1);
+            found.iter().map(|batch| i64::from(batch.2)).sum::<i64>() < end
+        })
+        .await;
+        wait_mirrored(&mut daemon, &topic, 0).await;
+        arrives_compacted(source, destination, &topic).await;
+        if round % 2 == 0 {
+            restart(&mut daemon).await;
+        }
+    }
+    assert!(daemon.log_lines_with(&["FAILED"]).is_empty());
+}
+
+// ---- logs that begin above 0
+
+#[tokio::test(flavor = "multi_thread")]
+async fn empty_logs_that_end_above_0_and_logs_that_begin_there() {
+    let (source, destination) = shared_pair().await;
+    let (empty, begins) = (unique("topic"), unique("begins"));
+    for topic in [&empty, &begins] {
+        source.create_topic(topic, 1, 1, &[]).await;
+        produce(source, topic, 0, &records(1, 100)).await;
+    }
+    trim(source, &empty, 100).await;
+    trim(source, &begins, 30).await;
+    let topics = [empty.as_str(), begins.as_str()];
+    let mut daemon = start(source, destination, &topics);
+    for topic in topics {
+        wait_mirrored(&mut daemon, topic, 0).await;
+    }
+    arrives(source, destination, &topics).await;
+    produce(source, &empty, 0, &records(2, 1)).await;
+    arrives(source, destination, &topics).await;
+    let seen = read_all(&destination.bootstrap(), &empty, "read_uncommitted").await;
+    assert!(
+        seen.len() == 1 && seen[0].starts_with("0: offset 100"),
+        "{seen:?}"
+    );
+    restart(&mut daemon).await;
+    produce(source, &begins, 0, &records(3, 1)).await;
+    arrives(source, destination, &topics).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_compacted_log_that_begins_above_0() {
+    let (source, destination) = shared_pair().await;
+    let topic = unique("compacted-begins");
+    let configs = [("cleanup.policy", "compact,delete")];
+    source.create_topic(&topic, 1, 1, &configs).await;
+    produce(source, &topic, 0, &keyed("abcdefghij")).await;
+    trim(source, &topic, 7).await;
+    let mut daemon = start(source, destination, &[&topic]);
+    wait_mirrored(&mut daemon, &topic, 0).await;
+    arrives_compacted(source, destination, &topic).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_log_start_is_followed_without_traffic_and_over_a_restart() {
+    let (source, destination) = shared_pair().await;
+    let topic = unique("topic");
+    source.create_topic(&topic, 1, 1, &[]).await;
+    produce(source, &topic, 0, &records(1, 100)).await;
+    let mut daemon = start(source, destination, &[&topic]);
+    wait_mirrored(&mut daemon, &topic, 0).await;
+    let starts_at = async |offset: i64| {
+        poll_until("the destination's log start", async || {
+            let found = ends(&destination.bootstrap(), &topic, "read_committed").await[&0].0;
+            if found == offset {
+                Ok(())
+            } else {
+                Err(found.to_string())
+            }
+        })
+        .await;
+    };
+    trim(source, &topic, 50).await;
+    starts_at(50).await;
+    crate::support::steps::end(&mut daemon).await;
+    trim(source, &topic, 60).await;
+    daemon.start_again();
+    starts_at(60).await;
+    arrives(source, destination, &[&topic]).await;
+    // All of it: the destination is empty, and ends where it did.
+    trim(source, &topic, 100).await;
+    starts_at(100).await;
+    produce(source, &topic, 0, &records(2, 5)).await;
+    arrives(source, destination, &[&topic]).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn records_that_were_removed_before_they_were_copied_are_said_and_filled() {
+    let (source, destination) = shared_pair().await;
+    let topic = unique("topic");
+    source.create_topic(&topic, 1, 1, &[]).await;
+    produce(source, &topic, 0, &records(1, 50)).await;
+    let mut daemon = start(source, destination, &[&topic]);
+    wait_mirrored(&mut daemon, &topic, 0).await;
+    crate::support::steps::end(&mut daemon).await;
+    produce(source, &topic, 0, &records(2, 150)).await;
+    trim(source, &topic, 100).await;
+    daemon.start_again();
+    arrives(source, destination, &[&topic]).await;
+    let said = daemon.log_lines_with(&["WARN", "removed these offsets"]);
+    assert_eq!(said.len(), 1, "{said:?}");
+    assert!(
+        said[0].contains("from_offset=50") && said[0].contains("to_offset=99"),
+        "{said:?}"
+    );
+    assert_eq!(
+        daemon.metric_sum("truemirror_gap_offsets_total", &[]).await,
+        50.0
+    );
+    assert_eq!(
+        ends(&destination.bootstrap(), &topic, "read_committed").await[&0],
+        (100, 200)
+    );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_gap_stops_the_partition_where_the_policy_says_so() {
+    let (source, destination) = shared_pair().await;
+    let (topic, good) = (unique("gap-fails"), unique("gap-good"));
+    for topic in [&topic, &good] {
+        source.create_topic(topic, 1, 1, &[]).await;
+        produce(source, topic, 0, &records(1, 50)).await;
+    }
+    let mut daemon = start(source, destination, &[&topic, &good]);
+    for topic in [&topic, &good] {
+        wait_mirrored(&mut daemon, topic, 0).await;
+    }
+    crate::support::steps::end(&mut daemon).await;
+    reconfigure(
+        &daemon,
+        "[mirror.source]",
+        "policy.on_gap = \"fail\"\n[mirror.source]",
+    );
+    produce(source, &topic, 0, &records(2, 150)).await;
+    trim(source, &topic, 100).await;
+    daemon.start_again();
+    wait_failed(&mut daemon, &topic, 0, &["offsets 50 to 99", "on_gap"]).await;
+    produce(source, &good, 0, &records(3, 5)).await;
+    arrives(source, destination, &[&good]).await;
+    assert_eq!(end_of(destination, &topic).await, 50);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_added_partition_that_lost_records_before_its_first_copy_has_a_gap() {
+    let (source, destination) = shared_pair().await;
+    let topic = unique("gap-added");
+    source.create_topic(&topic, 1, 1, &[]).await;
+    produce(source, &topic, 0, &records(1, 5)).await;
+    let mut daemon = start(source, destination, &[&topic]);
+    wait_mirrored(&mut daemon, &topic, 0).await;
+    crate::support::steps::end(&mut daemon).await;
+    let (lenient, strict) = (
+        "[mirror.source]",
+        "policy.on_gap = \"fail\"\n[mirror.source]",
+    );
+    reconfigure(&daemon, lenient, strict);
+    grow(source, &topic, 2).await;
+    produce(source, &topic, 1, &records(2, 50)).await;
+    trim_partition(source, &topic, 1, 20).await;
+    daemon.start_again();
+    wait_failed(&mut daemon, &topic, 1, &["offsets 0 to 19", "on_gap"]).await;
+
+    // The lag of a FAILED partition follows the source.
+    produce(source, &topic, 1, &records(3, 10)).await;
+    let lags = |status: &_| partition(status, &topic, 1).unwrap()["lag_records"] == 60;
+    daemon.wait_until("the lag has grown", lags).await;
+
+    crate::support::steps::end(&mut daemon).await;
+    reconfigure(&daemon, strict, lenient);
+    daemon.start_again();
+    wait_failed(&mut daemon, &topic, 1, &["on_gap"]).await;
+    done(
+        &mut daemon,
+        &["recover", "--mirror", "test", "--topics", &topic],
+    )
+    .await;
+    wait_mirrored(&mut daemon, &topic, 1).await;
+    assert_eq!(
+        daemon.metric_sum("truemirror_gap_offsets_total", &[]).await,
+        20.0
+    );
+    let mirrored = daemon.metric_sum("truemirror_records_mirrored_total", &[]);
+    assert_eq!(mirrored.await, 40.0);
+    let starts_at_20 = async || {
+        let found = ends(&destination.direct_bootstrap(), &topic, "read_uncommitted").await[&1];
+        (found == (20, 60))
+            .then_some(())
+            .ok_or_else(|| format!("{found:?}"))
+    };
+    poll_until("the copy starts where the source starts", starts_at_20).await;
+    arrives(source, destination, &[&topic]).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_prefix_above_its_limit_is_not_begun_with() {
+    let (source, destination) = shared_pair().await;
+    let topic = unique("prefix-limit");
+    let day = [("retention.ms", "86400000")];
+    source.create_topic(&topic, 1, 1, &day).await;
+    produce(source, &topic, 0, &records(1, 50)).await;
+    trim(source, &topic, 40).await;
+    let text = config(&source.bootstrap(), &destination.bootstrap(), &[&topic], "")
+        .replace("[mirror.source]", "fill.prefix_limit = 39\n[mirror.source]");
+    let mut daemon = Daemon::start(&text);
+    wait_failed(
+        &mut daemon,
+        &topic,
+        0,
+        &["starts at offset 40", "prefix_limit"],
+    )
+    .await;
+    assert_eq!(end_of(destination, &topic).await, 0);
+    // It was created to be held, and is an ordinary topic once nobody wants it mirrored.
+    let stop = ["stop", "--mirror", "test", "--topics", &topic, "--yes"];
+    done(&mut daemon, &stop).await;
+    wait_in(&mut daemon, &topic, 0, "STOPPED").await;
+    let of_topic = ConfigOf::Topic(topic);
+    poll_until("it has the source's retention", async || {
+        let found = destination.describe_config(&of_topic).await;
+        (found["retention.ms"] == "86400000")
+            .then_some(())
+            .ok_or_else(|| found["retention.ms"].clone())
+    })
+    .await;
+}
+
+// ---- times, cuts
+
+#[tokio::test(flavor = "multi_thread")]
+async fn readers_see_the_times_of_the_sources_broker() {
+    let (source, destination) = shared_pair().await;
+    let topic = unique("topic");
+    source
+        .create_topic(&topic, 1, 1, &[("message.timestamp.type", "LogAppendTime")])
+        .await;
+    for codec in ["none", "lz4", "zstd", "gzip", "snappy"] {
+        let options = ProducerOptions::default().codec(codec);
+        let producer = Producer::new(&source.bootstrap(), &options).await;
+        producer.produce(&topic, 0, &records(1, 30)).await;
+    }
+    let _daemon = start(source, destination, &[&topic]);
+    arrives(source, destination, &[&topic]).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_destination_that_ends_inside_a_batch_gets_the_rest_of_it() {
+    let (source, destination) = shared_pair().await;
+    let topic = unique("topic");
+    for cluster in [source, destination] {
+        cluster.create_topic(&topic, 1, 1, &[]).await;
+    }
+    let mut all = records(1, 100);
+    for record in &mut all {
+        record.timestamp.get_or_insert(1_700_000_000_000);
+    }
+    as_one_batch(source, &topic, &all).await;
+    assert_eq!(batches(source, &topic, 0).await.len(), 1);
+    produce(destination, &topic, 0, &all[..50]).await;
+    let _daemon = start(source, destination, &[&topic]);
+    arrives(source, destination, &[&topic]).await;
+}
+
+// ---- undecided records
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_open_transaction_is_named_with_what_ends_it() {
+    let (source, destination) = shared_pair().await;
+    let topic = unique("open");
+    source.create_topic(&topic, 1, 1, &[]).await;
+    produce(source, &topic, 0, &records(1, 5)).await;
+    let open = transactional(source).await;
+    open.begin().await;
+    open.produce(&topic, 0, &records(2, 5)).await;
+    produce(source, &topic, 0, &records(3, 20)).await;
+    let mut daemon = start(source, destination, &[&topic]);
+    let command = format!(
+        "kafka-transactions.sh --bootstrap-server {} abort --topic {topic} --partition 0 --start-offset 5",
+        source.bootstrap()
+    );
+    let status = daemon
+        .wait_until("the transaction is named", |status| {
+            // When it began is read after who has it, and read again if that could not be.
+            let begun = |one: &serde_json::Value| one["open_transaction"]["started_at_ms"].is_i64();
+            reason(status, &topic, 0).contains(&command)
+                && partition(status, &topic, 0).is_some_and(begun)
+        })
+        .await;
+    let one = &partition(&status, &topic, 0).unwrap();
+    assert_eq!(one["state"], "MIRRORING", "{one}");
+    assert_eq!(one["open_transaction"]["start_offset"], 5, "{one}");
+    assert!(
+        one["open_transaction"]["producer_id"].as_i64() >= Some(0),
+        "{one}"
+    );
+    assert!(
+        one["open_transaction"]["started_at_ms"].as_i64() > Some(0),
+        "{one}"
+    );
+    assert_eq!(one["undecided_records"], 25);
+    assert_eq!(end_of(destination, &topic).await, 5);
+    let shown = done(&mut daemon, &["describe", "--mirror", "test"]).await;
+    assert!(shown.contains("waits for a transaction"), "{shown}");
+    let seconds = "truemirror_open_transaction_seconds";
+    poll_until("the metric", async || {
+        let found = series(&daemon.metrics().await?, seconds, &[("topic", &topic)]);
+        (found.len() == 1 && found[0] >= 0.0)
+            .then_some(())
+            .ok_or_else(|| format!("{found:?}"))
+    })
+    .await;
+    // What it says does what it says.
+    source
+        .tool(
+            "org.apache.kafka.tools.TransactionsCommand",
+            &[
+                "--bootstrap-server",
+                &source.direct_bootstrap(),
+                "abort",
+                "--topic",
+                &topic,
+                "--partition",
+                "0",
+                "--start-offset",
+                "5",
+            ],
+        )
+        .await;
+    arrives(source, destination, &[&topic]).await;
+    daemon
+        .wait_until("it is gone", |status| {
+            partition(status, &topic, 0).is_some_and(|one| one["open_transaction"].is_null())
+        })
+        .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_stop_leaves_nothing_undecided_and_keeps_what_others_wrote() {
+    let (source, destination) = shared_pair().await;
+    let topic = unique("topic");
+    source.create_topic(&topic, 1, 1, &[]).await;
+    let (open, commits, aborts) = (
+        transactional(source).await,
+        transactional(source).await,
+        transactional(source).await,
+    );
+    open.begin().await;
+    open.produce(&topic, 0, &keyed("ooooo")).await;
+    // 5 to 104, then decided transactions behind the open one.
+    produce(source, &topic, 0, &records(1, 100)).await;
+    transaction(source, &commits, &topic, &keyed("cc"), true).await;
+    transaction(source, &aborts, &topic, &keyed("aa"), false).await;
+    transaction(source, &aborts, &topic, &keyed("c"), true).await;
+    let mut daemon = start(source, destination, &[&topic]);
+    wait_in(&mut daemon, &topic, 0, "MIRRORING").await;
+    // A stop waits for a second only for where the source's log ends: not for a connection that has to be made first.
+    daemon
+        .wait_until("the source was asked who holds it up", |status| {
+            reason(status, &topic, 0).contains("waits for a transaction")
+        })
+        .await;
+    assert_eq!(end_of(destination, &topic).await, 0);
+    done(
+        &mut daemon,
+        &["stop", "--mirror", "test", "--topics", &topic, "--yes"],
+    )
+    .await;
+    wait_in(&mut daemon, &topic, 0, "STOPPED").await;
+    // 105, 106, marker, 108, 109, marker, 111, marker, and the fence.
+    let stable = ends(&destination.bootstrap(), &topic, "read_committed").await[&0];
+    assert_eq!(stable, (0, 114));
+    assert_eq!(end_of(destination, &topic).await, 114);
+    for isolation in ["read_committed", "read_uncommitted"] {
+        let seen = read_all(&destination.bootstrap(), &topic, isolation).await;
+        let mut offsets: Vec<i64> = seen
+            .iter()
+            .map(|line| {
+                line["0: offset ".len()..line.find(',').unwrap()]
+                    .parse()
+                    .unwrap()
+            })
+            .collect();
+        offsets.sort_unstable();
+        let wanted: Vec<i64> = (5..=106).chain([111]).collect();
+        assert_eq!(offsets, wanted, "{isolation}");
+    }
+    let said = daemon.log_lines_with(&["WARN", "transactions are open"]);
+    assert_eq!(said.len(), 1, "{said:?}");
+    open.abort().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_gap_is_shown_until_an_operator_takes_note() {
+    let (source, destination) = shared_pair().await;
+    let topic = unique("noted");
+    source.create_topic(&topic, 1, 1, &[]).await;
+    produce(source, &topic, 0, &records(1, 50)).await;
+    let mut daemon = start(source, destination, &[&topic]);
+    wait_mirrored(&mut daemon, &topic, 0).await;
+    crate::support::steps::end(&mut daemon).await;
+    produce(source, &topic, 0, &records(2, 150)).await;
+    trim(source, &topic, 100).await;
+    daemon.start_again();
+    let shown = |status: &serde_json::Value| {
+        reason(status, &topic, 0).contains("between offsets 50 and 99")
+    };
+    daemon.wait_until("the gap is shown", shown).await;
+    // One that has not been filled would be met again.
+    arrives(source, destination, &[&topic]).await;
+    restart(&mut daemon).await;
+    daemon.wait_until("the gap is shown", shown).await;
+    done(
+        &mut daemon,
+        &["recover", "--mirror", "test", "--topics", &topic],
+    )
+    .await;
+    daemon
+        .wait_until("it is noted", |status| {
+            is_in(status, &topic, 0, "MIRRORING") && reason(status, &topic, 0).is_empty()
+        })
+        .await;
+    arrives(source, destination, &[&topic]).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_copy_that_was_behind_for_too_long_may_lack_deletions() {
+    let (source, destination) = shared_pair().await;
+    let topic = unique("deletions");
+    let configs = [
+        ("cleanup.policy", "compact"),
+        // The records are years old; a slow machine is not an hour behind.
+        ("delete.retention.ms", "3600000"),
+    ];
+    source.create_topic(&topic, 1, 1, &configs).await;
+    let old = |key: &str| TestRecord {
+        timestamp: Some(1_700_000_000_000),
+        ..TestRecord::new(key, "value")
+    };
+    produce(source, &topic, 0, &[old("a"), old("b")]).await;
+    // A first copy is complete, however old the records are.
+    let mut daemon = start(source, destination, &[&topic]);
+    wait_mirrored(&mut daemon, &topic, 0).await;
+    let uncertain = "truemirror_uncertain";
+    poll_until("the metric", async || {
+        let found = series(&daemon.metrics().await?, uncertain, &[("topic", &topic)]);
+        (!found.is_empty())
+            .then_some(())
+            .ok_or_else(|| "none yet".into())
+    })
+    .await;
+    let labels = [("topic", topic.as_str())];
+    assert_eq!(daemon.metric(uncertain, &labels).await, 0.0);
+    crate::support::steps::end(&mut daemon).await;
+    produce(source, &topic, 0, &[old("c")]).await;
+    daemon.start_again();
+    daemon
+        .wait_until("the doubt is shown", |status| {
+            reason(status, &topic, 0).contains("missed deletions from offset 2 on")
+        })
+        .await;
+    let said = daemon.log_lines_with(&["WARN", "delete.retention.ms"]);
+    assert_eq!(said.len(), 1, "{said:?}");
+    poll_until("the metric", async || {
+        let found = daemon.metric_sum(uncertain, &labels).await;
+        if found == 1.0 {
+            Ok(())
+        } else {
+            Err(found.to_string())
+        }
+    })
+    .await;
+    arrives(source, destination, &[&topic]).await;
+    crate::support::steps::end(&mut daemon).await;
+    // Where the policy says so, it is not gone on with.
+    let other = unique("deletions-fail");
+    source.create_topic(&other, 1, 1, &configs).await;
+    produce(source, &other, 0, &[old("a")]).await;
+    let text = config(&source.bootstrap(), &destination.bootstrap(), &[&other], "").replace(
+        "[mirror.source]",
+        "policy.on_gap = \"fail\"\n[mirror.source]",
+    );
+    let mut daemon = Daemon::start(&text);
+    wait_mirrored(&mut daemon, &other, 0).await;
+    crate::support::steps::end(&mut daemon).await;
+    produce(source, &other, 0, &[old("b")]).await;
+    daemon.start_again();
+    wait_failed(&mut daemon, &other, 0, &["offset 1", "delete.retention.ms"]).await;
+}
+
+// ---- our own producer
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_producer_id_whose_epochs_are_used_up_gets_a_successor() {
+    let (source, destination) = shared_pair().await;
+    let topic = unique("epochs");
+    source.create_topic(&topic, 1, 1, &[]).await;
+    produce(source, &topic, 0, &records(1, 4)).await;
+    let mut daemon = start(source, destination, &[&topic]);
+    wait_mirrored(&mut daemon, &topic, 0).await;
+    crate::support::steps::end(&mut daemon).await;
+    let producer = transactional(source).await;
+    transaction(source, &producer, &topic, &records(2, 1), false).await;
+    // The first of the two fillers that are due, written as by our producer at the end of its life.
+    let partition = TopicPartition::new(&topic, 0);
+    let marker = WritableTxnMarker::default()
+        .with_producer_id(ProducerId(producer_id("test", &partition, 0).0))
+        .with_producer_epoch(32_000)
+        .with_topics(vec![
+            WritableTxnMarkerTopic::default()
+                .with_name(TopicName(StrBytes::from_string(topic.clone())))
+                .with_partition_indexes(vec![0]),
+        ]);
+    let request = WriteTxnMarkersRequest::default().with_markers(vec![marker]);
+    let leader = destination.internal_address(destination.leader_of(&topic, 0).await);
+    call(leader, 1, &request, Duration::from_secs(10))
+        .await
+        .unwrap();
+    assert_eq!(end_of(destination, &topic).await, 5);
+    daemon.start_again();
+    arrives(source, destination, &[&topic]).await;
+    let said = daemon.log_lines_with(&["next producer id"]);
+    let first = |line: &String| line.contains("generation=1");
+    assert!(!said.is_empty() && said.iter().all(first), "{said:?}");
+    // What both ids wrote is ours, also for whoever comes later.
+    restart(&mut daemon).await;
+    produce(source, &topic, 0, &records(3, 4)).await;
+    transaction(source, &producer, &topic, &records(4, 2), false).await;
+    arrives(source, destination, &[&topic]).await;
+    wait_in(&mut daemon, &topic, 0, "MIRRORING").await;
+}

@@ -1,0 +1,367 @@
+//! ACLs: which are copied, and which are deleted again. The clusters of most tests have an authorizer, for which each client without a login
+//! is a super user.
+
+use std::collections::BTreeSet;
+
+use kafka_protocol::messages::create_acls_request::AclCreation;
+use kafka_protocol::messages::delete_acls_request::DeleteAclsFilter;
+use kafka_protocol::messages::{CreateAclsRequest, DeleteAclsRequest, DescribeAclsRequest};
+use kafka_protocol::protocol::StrBytes;
+
+use crate::support::daemon::{Daemon, config};
+use crate::support::kafka::{ClusterOptions, KafkaCluster, shared_pair, unique};
+use crate::support::operate::{check, delete_when_restored, done, planned};
+use crate::support::pairs::{Kind, Turn, take_turn};
+use crate::support::poll_until;
+use crate::support::process::signal;
+use crate::support::producer::records;
+use crate::support::security::with_sasl;
+use crate::support::status::{wait_mirrored, wait_rounds};
+use crate::support::steps::{arrives, produce, reconfigure, wait_in};
+
+// Kafka's numbers.
+const ANY: i8 = 1;
+pub(crate) const TOPIC: i8 = 2;
+pub(crate) const GROUP: i8 = 3;
+pub(crate) const CLUSTER: i8 = 4;
+pub(crate) const TRANSACTIONAL_ID: i8 = 5;
+pub(crate) const LITERAL: i8 = 3;
+pub(crate) const PREFIXED: i8 = 4;
+pub(crate) const ALL: i8 = 2;
+const READ: i8 = 3;
+pub(crate) const WRITE: i8 = 4;
+pub(crate) const DENY: i8 = 2;
+pub(crate) const ALLOW: i8 = 3;
+
+/// Resource type, name, pattern type, principal, host, operation, permission type.
+pub(crate) type Rule = (i8, String, i8, String, String, i8, i8);
+
+pub(crate) fn rule(
+    (kind, name, pattern): (i8, &str, i8),
+    user: &str,
+    host: &str,
+    operation: i8,
+    permission: i8,
+) -> Rule {
+    let (name, user) = (name.into(), format!("User:{user}"));
+    (
+        kind,
+        name,
+        pattern,
+        user,
+        host.into(),
+        operation,
+        permission,
+    )
+}
+
+/// ALLOW READ on the topic of this name, for `user`.
+pub(crate) fn read(topic: &str, user: &str) -> Rule {
+    rule((TOPIC, topic, LITERAL), user, "*", READ, ALLOW)
+}
+
+/// A pair with authorizers and no rules, for one test at a time. On the destination's clients' listener the user `mirror` logs in, on the
+/// plain one everybody is a super user.
+pub(crate) async fn guarded_pair() -> Turn {
+    static KIND: Kind<2> = Kind::new(1);
+    let options = |name| {
+        let authorizer = "org.apache.kafka.metadata.authorizer.StandardAuthorizer";
+        ClusterOptions::new(name)
+            .with("authorizer.class.name", authorizer)
+            .with("super.users", "User:ANONYMOUS")
+    };
+    let source = options("acls-source");
+    let destination = with_sasl(ClusterOptions {
+        client_protocol: "SASL_PLAINTEXT".into(),
+        ..options("acls-destination")
+    });
+    let turn = take_turn(&KIND, source, destination).await;
+    for cluster in [turn.source, turn.destination] {
+        delete(cluster, None).await;
+        wait_rules(cluster, &[]).await;
+    }
+    turn
+}
+
+fn text(value: &str) -> StrBytes {
+    StrBytes::from_string(value.into())
+}
+
+pub(crate) async fn create(cluster: &KafkaCluster, rules: &[Rule]) {
+    let creations = rules
+        .iter()
+        .map(|(kind, name, pattern, user, host, operation, permission)| {
+            AclCreation::default()
+                .with_resource_type(*kind)
+                .with_resource_name(text(name))
+                .with_resource_pattern_type(*pattern)
+                .with_principal(text(user))
+                .with_host(text(host))
+                .with_operation(*operation)
+                .with_permission_type(*permission)
+        });
+    let request = CreateAclsRequest::default().with_creations(creations.collect());
+    let answer = cluster.admin(3, &request).await;
+    let created = answer.results.iter().all(|result| result.error_code == 0);
+    assert!(created, "{answer:?}");
+    poll_until("the rules are known", async || {
+        let found = all(cluster).await;
+        let known = rules.iter().all(|rule| found.contains(rule));
+        known.then_some(()).ok_or_else(|| format!("{found:#?}"))
+    })
+    .await;
+}
+
+/// Removes one rule, or all.
+pub(crate) async fn delete(cluster: &KafkaCluster, rule: Option<&Rule>) {
+    let any = DeleteAclsFilter::default()
+        .with_resource_type_filter(ANY)
+        .with_pattern_type_filter(ANY)
+        .with_operation(ANY)
+        .with_permission_type(ANY)
+        .with_resource_name_filter(None)
+        .with_principal_filter(None)
+        .with_host_filter(None);
+    let filter = match rule {
+        None => any,
+        Some((kind, name, pattern, user, host, operation, permission)) => any
+            .with_resource_type_filter(*kind)
+            .with_resource_name_filter(Some(text(name)))
+            .with_pattern_type_filter(*pattern)
+            .with_principal_filter(Some(text(user)))
+            .with_host_filter(Some(text(host)))
+            .with_operation(*operation)
+            .with_permission_type(*permission),
+    };
+    let request = DeleteAclsRequest::default().with_filters(vec![filter]);
+    let answer = cluster.admin(3, &request).await;
+    assert_eq!(answer.filter_results[0].error_code, 0, "{answer:?}");
+}
+
+/// Every rule of a cluster.
+pub(crate) async fn all(cluster: &KafkaCluster) -> BTreeSet<Rule> {
+    let request = DescribeAclsRequest::default()
+        .with_resource_type_filter(ANY)
+        .with_pattern_type_filter(ANY)
+        .with_operation(ANY)
+        .with_permission_type(ANY)
+        .with_resource_name_filter(None)
+        .with_principal_filter(None)
+        .with_host_filter(None);
+    let answer = cluster.admin(3, &request).await;
+    assert_eq!(answer.error_code, 0, "{answer:?}");
+    let mut found = BTreeSet::new();
+    for resource in answer.resources {
+        for acl in resource.acls {
+            found.insert((
+                resource.resource_type,
+                resource.resource_name.to_string(),
+                resource.pattern_type,
+                acl.principal.to_string(),
+                acl.host.to_string(),
+                acl.operation,
+                acl.permission_type,
+            ));
+        }
+    }
+    found
+}
+
+/// Waits until a cluster has exactly these rules.
+pub(crate) async fn wait_rules(cluster: &KafkaCluster, wanted: &[Rule]) {
+    let wanted: BTreeSet<Rule> = wanted.iter().cloned().collect();
+    poll_until("the rules are there", async || {
+        let found = all(cluster).await;
+        (found == wanted)
+            .then_some(())
+            .ok_or_else(|| format!("{found:#?}"))
+    })
+    .await;
+}
+
+/// Says each look at rules.
+const VERBOSE: [(&str, &str); 1] = [("RUST_LOG", "info,truemirror::sync::acls=debug")];
+
+/// Waits until three more rounds have said these words.
+async fn wait_looks(daemon: &Daemon, words: &str) {
+    let count = || daemon.log_lines_with(&["DEBUG", words]).len();
+    let before = count();
+    poll_until(words, async || {
+        (count() >= before + 3)
+            .then_some(())
+            .ok_or_else(|| count().to_string())
+    })
+    .await;
+}
+
+/// Nothing about ACLs was worth a warning.
+fn assert_quiet(daemon: &Daemon) {
+    for level in ["WARN", "ERROR"] {
+        let lines = daemon.log_lines_with(&[level, "ACL"]);
+        assert!(lines.is_empty(), "{lines:#?}");
+    }
+}
+
+/// A mirror of a new topic that copies these rules, once it mirrors.
+async fn mirrored(
+    source: &KafkaCluster,
+    destination: &KafkaCluster,
+    include: &str,
+    environment: &[(&str, &str)],
+) -> (Daemon, String) {
+    let topic = unique("acls");
+    source.create_topic(&topic, 1, 1, &[]).await;
+    produce(source, &topic, 0, &records(1, 100)).await;
+    let extra = format!("[mirror.acls]\ninclude = [{include}]\n");
+    let (from, to) = (source.direct_bootstrap(), destination.direct_bootstrap());
+    let text = config(&from, &to, &[&topic], &extra).replace("\"1s\"", "\"200ms\"");
+    // The retries' longest pause is not meant.
+    let text = text.replace("max = \"200ms\"", "max = \"1s\"");
+    let mut daemon = Daemon::start_with(&text, environment);
+    arrives(source, destination, &[&topic]).await;
+    wait_mirrored(&mut daemon, &topic, 0).await;
+    (daemon, topic)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn rules_of_every_kind_are_copied_unchanged_and_only_those_that_are_meant() {
+    let turn = guarded_pair().await;
+    let (source, destination) = (turn.source, turn.destination);
+    let on_t = [
+        rule((TOPIC, "t", LITERAL), "u1", "*", ALL, ALLOW),
+        rule((TOPIC, "t", LITERAL), "u4", "10.1.2.3", WRITE, DENY),
+    ];
+    let more = [
+        rule((TOPIC, "pay-", PREFIXED), "u2", "*", READ, ALLOW),
+        rule((TOPIC, "*", LITERAL), "u3", "*", READ, ALLOW),
+        rule((GROUP, "g", LITERAL), "u1", "*", READ, ALLOW),
+    ];
+    let other = rule((TOPIC, "other", LITERAL), "u5", "*", WRITE, ALLOW);
+    create(source, &[&on_t[..], &more[..], &[other]].concat()).await;
+    let own = read("t", "destination");
+    create(destination, std::slice::from_ref(&own)).await;
+    let include = r#""TOPIC;t", "TOPIC;pay.*;READ;ALLOW;User:u2", 'TOPIC;\*', "GROUP""#;
+    let (mut daemon, _) = mirrored(source, destination, include, &[]).await;
+    let meant = [&on_t[..], &more[..], std::slice::from_ref(&own)].concat();
+    wait_rules(destination, &meant).await;
+    // What goes is looked at twice.
+    wait_rounds(&mut daemon, "acls", 3).await;
+    assert_eq!(all(destination).await, meant.into_iter().collect());
+    let (code, printed) = check(&daemon.config_file(), &["--json"]).await;
+    assert_eq!(code, Some(0), "{printed}");
+    for row in [
+        "source: 5 of 6 ACLs match",
+        "destination: truemirror can change ACLs",
+    ] {
+        assert!(printed.contains(row), "{row} in {printed}");
+    }
+    // A broker that shows a new rule late has it created once more.
+    let copied = daemon.metric_sum("truemirror_acls_copied_total", &[]);
+    assert!(copied.await >= 5.0);
+    // The configuration is read again: what is not meant any more goes.
+    reconfigure(&daemon, include, "\"TOPIC;t\"");
+    let text = std::fs::read_to_string(daemon.config_file()).unwrap();
+    // Where none is named any more, they are left alone.
+    let none = text.replace("\"TOPIC;t\"", "");
+    for (text, count) in [(text, more.len()), (none, 0)] {
+        let mut removed = planned(&text).await;
+        removed.retain(|row| row["what"] == "acl" && row["action"] == "remove");
+        assert_eq!(removed.len(), count, "{removed:#?}");
+    }
+    signal(daemon.pid().unwrap(), "HUP");
+    wait_rules(
+        destination,
+        &[&on_t[..], std::slice::from_ref(&own)].concat(),
+    )
+    .await;
+    wait_rounds(&mut daemon, "acls", 3).await;
+    assert_eq!(all(destination).await.len(), 3);
+    assert_quiet(&daemon);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_rule_goes_when_it_goes_at_the_source_and_never_one_of_the_destinations_own() {
+    let turn = guarded_pair().await;
+    let (source, destination) = (turn.source, turn.destination);
+    let [one, two, three] = ["one", "two", "three"].map(|topic| read(topic, "u"));
+    // The destination has one already that the source has, too.
+    let (both, own) = (read("both", "u"), read("own", "admin"));
+    create(
+        source,
+        &[one.clone(), two.clone(), three.clone(), both.clone()],
+    )
+    .await;
+    create(destination, std::slice::from_ref(&both)).await;
+    let (mut daemon, topic) = mirrored(source, destination, "\"*\"", &VERBOSE).await;
+    wait_rules(
+        destination,
+        &[one.clone(), two.clone(), three.clone(), both.clone()],
+    )
+    .await;
+    create(destination, std::slice::from_ref(&own)).await;
+    for gone in [&one, &both] {
+        delete(source, Some(gone)).await;
+    }
+    wait_rules(
+        destination,
+        &[two.clone(), three.clone(), both.clone(), own.clone()],
+    )
+    .await;
+    // What is its own stands in the state topic.
+    daemon.kill();
+    delete(source, Some(&two)).await;
+    daemon.start_again();
+    let left = [three.clone(), both.clone(), own.clone()];
+    wait_rules(destination, &left).await;
+    wait_rounds(&mut daemon, "acls", 3).await;
+    assert_eq!(all(destination).await, left.iter().cloned().collect());
+    // One that somebody removes at the destination comes back.
+    let copied = "truemirror_acls_copied_total";
+    assert_eq!(daemon.metric_sum(copied, &[]).await, 0.0);
+    delete(destination, Some(&three)).await;
+    poll_until("it is copied again", async || {
+        let count = daemon.metric_sum(copied, &[]).await;
+        (count >= 1.0)
+            .then_some(())
+            .ok_or_else(|| count.to_string())
+    })
+    .await;
+    wait_rules(destination, &left).await;
+    // Failed over, the rules are what the clients here live by; and so they are without the mirror.
+    done(&mut daemon, &["stop", "--mirror", "test", "--all", "--yes"]).await;
+    wait_in(&mut daemon, &topic, 0, "STOPPED").await;
+    delete(source, None).await;
+    wait_looks(&daemon, "ACLs stay as they are").await;
+    delete_when_restored(&mut daemon).await;
+    poll_until("the log says that the copied ACL stays", async || {
+        let said = daemon.log_lines_with(&["INFO", "copied ACLs stay", "acls=1"]);
+        (said.len() == 1)
+            .then_some(())
+            .ok_or_else(|| format!("{said:?}"))
+    })
+    .await;
+    assert_eq!(all(destination).await, left.iter().cloned().collect());
+    assert_quiet(&daemon);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn clusters_without_an_authorizer_are_said_once_and_mirrored() {
+    let (source, destination) = shared_pair().await;
+    let (mut daemon, topic) = mirrored(source, destination, "\"*\"", &VERBOSE).await;
+    wait_looks(&daemon, "no authorizer").await;
+    let said = daemon.log_lines_with(&["INFO", "has no authorizer", "side=source"]);
+    assert_eq!(said.len(), 1, "{said:#?}");
+    assert_quiet(&daemon);
+    let (_, printed) = check(&daemon.config_file(), &["--json"]).await;
+    assert!(
+        printed.contains("source: the cluster has no authorizer"),
+        "{printed}"
+    );
+    let failures = daemon.metric_sum("truemirror_sync_failures_total", &[("task", "acls")]);
+    assert!(failures.await < 3.0, "a look is not a failure");
+    let status = daemon.status().await.unwrap();
+    let jobs = status["mirrors"][0]["jobs"].to_string();
+    assert!(jobs.starts_with('[') && !jobs.contains("acls"), "{jobs}");
+    produce(source, &topic, 0, &records(2, 100)).await;
+    arrives(source, destination, &[&topic]).await;
+}

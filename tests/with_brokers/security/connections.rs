@@ -1,0 +1,947 @@
+//! Clusters that want to know who is there: every protocol and mechanism, secrets that change while records flow, and set-ups that
+//! are wrong. The reader that judges equality uses the brokers' plain internal listener.
+
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use kafka_protocol::messages::CreateAclsRequest;
+use kafka_protocol::messages::create_acls_request::AclCreation;
+use kafka_protocol::protocol::StrBytes;
+use serde_json::Value;
+use tokio::io::AsyncWriteExt;
+use tokio::net::TcpStream;
+use tokio::time::{Instant, sleep, timeout};
+use tokio_rustls::TlsConnector;
+
+use crate::support::checker::{CheckOptions, assert_equal};
+use crate::support::daemon::{Daemon, config, state_topic};
+use crate::support::ends::wait_for_same_end;
+use crate::support::kafka::{ClusterOptions, KafkaCluster, shared_pair, unique};
+use crate::support::operate::{self, operate, text};
+use crate::support::process::connected_ports;
+use crate::support::producer::{
+    CODECS, Load, Producer, ProducerOptions, every_partition, odd_records, records,
+};
+use crate::support::security::{
+    Authority, PASSWORD, TokenEndpoint, add_scram_user, secret_file, unsigned_token,
+    with_mutual_tls, with_sasl, with_tls,
+};
+use crate::support::segments::assert_copied_batches;
+use crate::support::status::{count, partitions, scaled};
+use crate::support::steps::{wait_mirroring, wait_shared};
+use crate::support::{HANG, poll_until, started_once};
+
+/// A cluster whose clients' listener has this protocol.
+pub(crate) async fn cluster(
+    name: &str,
+    protocol: &str,
+    secured: impl Fn(ClusterOptions) -> ClusterOptions,
+) -> KafkaCluster {
+    let options = ClusterOptions {
+        client_protocol: protocol.into(),
+        ..ClusterOptions::new(name)
+    };
+    KafkaCluster::start(secured(options)).await
+}
+
+/// Two clusters whose clients' listeners have one protocol, shared by the tests that break nothing, and who signs for them.
+pub(crate) struct SecurePair {
+    pub(crate) authority: Authority,
+    pub(crate) source: KafkaCluster,
+    pub(crate) destination: KafkaCluster,
+}
+
+/// Waits until the broker shows its certificate. On a busy machine its first handshake can take longer than `connect_timeout`.
+async fn wait_for_tls(cluster: &KafkaCluster) {
+    let trusts_nobody = rustls::ClientConfig::builder()
+        .with_root_certificates(rustls::RootCertStore::empty())
+        .with_no_client_auth();
+    let stream = TcpStream::connect(cluster.bootstrap()).await.unwrap();
+    let name = "localhost".try_into().unwrap();
+    let handshake = TlsConnector::from(Arc::new(trusts_nobody)).connect(name, stream);
+    let error = timeout(HANG, handshake).await.unwrap().unwrap_err();
+    assert!(error.to_string().contains("UnknownIssuer"), "{error}");
+}
+
+/// The pair in `place`, started at the first call.
+async fn pair(
+    place: &'static OnceLock<SecurePair>,
+    protocol: &'static str,
+    secured: fn(ClusterOptions, &Authority) -> ClusterOptions,
+) -> &'static SecurePair {
+    started_once(place, async move || {
+        let authority = Authority::new("authority");
+        let side = |name| cluster(name, protocol, |options| secured(options, &authority));
+        let (source, destination) = tokio::join!(side("secure-source"), side("secure-destination"));
+        for side in [&source, &destination] {
+            add_scram_user(side, "mirror", PASSWORD).await;
+            if protocol.ends_with("SSL") {
+                wait_for_tls(side).await;
+            }
+        }
+        SecurePair {
+            authority,
+            source,
+            destination,
+        }
+    })
+    .await
+}
+
+/// Both sides over TLS, with certificates of the clients.
+pub(crate) async fn tls_pair() -> &'static SecurePair {
+    static PAIR: OnceLock<SecurePair> = OnceLock::new();
+    pair(&PAIR, "SSL", |options, authority| {
+        let broker = authority.issue("broker", &["127.0.0.1", "localhost"]);
+        with_mutual_tls(options, &broker, authority)
+    })
+    .await
+}
+
+/// Both sides with a login over plain connections, but not by PLAIN.
+pub(crate) async fn login_pair() -> &'static SecurePair {
+    static PAIR: OnceLock<SecurePair> = OnceLock::new();
+    pair(&PAIR, "SASL_PLAINTEXT", |options, _| {
+        with_sasl(options).with(
+            "listener.name.client.sasl.enabled.mechanisms",
+            "SCRAM-SHA-512,SCRAM-SHA-256,OAUTHBEARER",
+        )
+    })
+    .await
+}
+
+/// The configuration of one mirror where both sides have these security keys.
+pub(crate) fn secured(
+    source: &KafkaCluster,
+    destination: &KafkaCluster,
+    topics: &[&str],
+    keys: &str,
+) -> String {
+    let extra = format!("[mirror.source.security]\n{keys}\n");
+    config(
+        &source.bootstrap(),
+        &destination.bootstrap(),
+        topics,
+        &extra,
+    ) + &format!("\n[destination.security]\n{keys}\n")
+}
+
+/// The keys of TLS.
+pub(crate) fn tls(authority: &Authority) -> String {
+    format!("ca_file = {:?}\n", authority.ca_file())
+}
+
+/// The keys of a login with a password.
+pub(crate) fn password(mechanism: &str, authority: &Authority) -> String {
+    let file = secret_file(authority.directory(), PASSWORD);
+    format!("sasl_mechanism = \"{mechanism}\"\nusername = \"mirror\"\npassword_file = {file:?}\n")
+}
+
+/// Records of every kind before and during mirroring, and a SIGKILL: all equal, in the batches of the source.
+async fn plain_topics_arrive(source: &KafkaCluster, destination: &KafkaCluster, keys: &str) {
+    const PARTITIONS: i32 = 2;
+    let topic = unique("secure");
+    source.create_topic(&topic, PARTITIONS, 1, &[]).await;
+    let each = scaled(100, 2_000);
+    let produce = async |seed: u64| {
+        for (n, codec) in CODECS.iter().enumerate() {
+            let options = ProducerOptions::default().codec(codec);
+            let producer = Producer::new(&source.direct_bootstrap(), &options).await;
+            for partition in 0..PARTITIONS {
+                let content = records(seed + n as u64, each);
+                producer.produce(&topic, partition, &content).await;
+                let odd = odd_records(seed + n as u64);
+                producer.produce(&topic, partition, &odd).await;
+            }
+        }
+    };
+    produce(1).await;
+    let mut daemon = Daemon::start(&secured(source, destination, &[&topic], keys));
+    produce(100).await;
+    daemon.kill();
+    daemon.start_again();
+    let (from, to) = (source.direct_bootstrap(), destination.direct_bootstrap());
+    wait_for_same_end(&from, &to, &[&topic]).await;
+    let report = assert_equal(&from, &to, &[&topic], &CheckOptions::default()).await;
+    assert!(report.records > 2 * 2 * 5 * each, "{report:?}");
+    for partition in 0..PARTITIONS {
+        assert_copied_batches(source, destination, &topic, partition).await;
+    }
+    assert_quiet(&daemon);
+    let status = daemon.terminate().await;
+    assert_eq!(status.code(), Some(0), "{:#?}", daemon.log());
+}
+
+/// Nothing was worth a warning, and nothing secret was said.
+fn assert_quiet(daemon: &Daemon) {
+    let lines = [daemon.warnings(), daemon.log_lines_with(&[PASSWORD])].concat();
+    assert!(lines.is_empty(), "{lines:#?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn both_sides_over_tls_with_certificates_both_ways() {
+    let SecurePair {
+        authority,
+        source,
+        destination,
+    } = tls_pair().await;
+    let us = authority.issue("truemirror", &[]);
+    let keys = format!(
+        "protocol = \"SSL\"\n{}cert_file = {:?}\nkey_file = {:?}\n",
+        tls(authority),
+        us.cert_file,
+        us.key_file
+    );
+    plain_topics_arrive(source, destination, &keys).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn both_sides_with_a_login_over_plain_connections() {
+    let SecurePair {
+        authority,
+        source,
+        destination,
+    } = login_pair().await;
+    for mechanism in ["SCRAM-SHA-512", "SCRAM-SHA-256"] {
+        let keys = password(mechanism, authority);
+        let keys = format!("protocol = \"SASL_PLAINTEXT\"\n{keys}");
+        plain_topics_arrive(source, destination, &keys).await;
+    }
+    let token = secret_file(authority.directory(), &unsigned_token(3_600));
+    for origin in [
+        format!("oauth_token_file = {token:?}"),
+        format!("oauth_token_command = [\"cat\", {token:?}]"),
+    ] {
+        let keys = format!(
+            "protocol = \"SASL_PLAINTEXT\"\nsasl_mechanism = \"OAUTHBEARER\"\n{origin}\n\
+             oauth_extensions = [\"logicalCluster=lkc-1\"]\n"
+        );
+        plain_topics_arrive(source, destination, &keys).await;
+    }
+}
+
+/// For `tests/run full`: each test starts its own clusters.
+mod long {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn every_mechanism_over_tls_logs_in_anew_before_its_sessions_end() {
+        let authority = Authority::new("authority");
+        let broker = authority.issue("broker", &["127.0.0.1"]);
+        let short = |options| {
+            with_sasl(with_tls(options, &broker))
+                // Half of it is left for a login, also where a machine stands still for seconds.
+                .with("listener.name.client.connections.max.reauth.ms", "15000")
+        };
+        let source = cluster("reauth-source", "SASL_SSL", short).await;
+        let destination = cluster("reauth-destination", "SASL_SSL", short).await;
+        for side in [&source, &destination] {
+            add_scram_user(side, "mirror", PASSWORD).await;
+        }
+        let endpoint = TokenEndpoint::start(30).await;
+        let secret = secret_file(authority.directory(), PASSWORD);
+        let oauth = format!(
+            "sasl_mechanism = \"OAUTHBEARER\"\noauth_token_url = \"{}\"\noauth_client_id = \"mirror\"\n\
+             oauth_client_secret_file = {secret:?}\n",
+            endpoint.url
+        );
+        let brokers = [&source, &destination].map(|side| side.client_port(1));
+        let mut running = Vec::new();
+        for login in [
+            password("PLAIN", &authority),
+            password("SCRAM-SHA-256", &authority),
+            password("SCRAM-SHA-512", &authority),
+            oauth,
+        ] {
+            let topic = unique("reauth");
+            source.create_topic(&topic, 4, 1, &[]).await;
+            let load = Load::start(&source.direct_bootstrap(), 100, &every_partition(&topic, 4));
+            let keys = format!("protocol = \"SASL_SSL\"\n{}{login}", tls(&authority));
+            // A heartbeat that is late by a quarter of the session costs its connection, and it is not the machine that is tested.
+            let patient = secured(&source, &destination, &[&topic], &keys).replacen(
+                "[group]\n",
+                "[group]\nsession_timeout = \"60s\"\n",
+                1,
+            );
+            let mut daemon = Daemon::start(&patient);
+            daemon
+                .wait_until("all are MIRRORING", |status| {
+                    count(status, "MIRRORING") == 4
+                })
+                .await;
+            let ports = connected_ports(daemon.pid().unwrap(), &brokers);
+            assert!(ports.len() >= 4, "{ports:?}");
+            running.push((topic, load, daemon, ports));
+        }
+        // Two sessions long at least: each broker would end a connection that is not logged in anew.
+        sleep(Duration::from_secs(90)).await;
+        let (from, to) = (source.direct_bootstrap(), destination.direct_bootstrap());
+        for (topic, load, mut daemon, ports) in running {
+            let now = connected_ports(daemon.pid().unwrap(), &brokers);
+            assert!(now.is_superset(&ports), "{ports:?} are {now:?}");
+            load.stop().await;
+            wait_for_same_end(&from, &to, &[&topic]).await;
+            assert_equal(&from, &to, &[&topic], &CheckOptions::default()).await;
+            assert_quiet(&daemon);
+            let lost = daemon.log_lines_with(&["connection lost"]);
+            assert!(lost.is_empty(), "{lost:#?}");
+            daemon.terminate().await;
+        }
+        assert!(endpoint.given() >= 3, "{} tokens", endpoint.given());
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn certificates_and_passwords_that_are_replaced_are_used_at_the_next_connection() {
+        let authority = Authority::new("authority");
+        let broker = authority.issue("broker", &["127.0.0.1"]);
+        let source = cluster("rotated-source", "SASL_SSL", |options| {
+            with_sasl(with_mutual_tls(options, &broker, &authority))
+        })
+        .await;
+        let (_, destination) = shared_pair().await;
+        add_scram_user(&source, "mirror", PASSWORD).await;
+        let topic = unique("rotated");
+        source.create_topic(&topic, 1, 1, &[]).await;
+        let first = authority.issue("first", &[]);
+        let second = authority.issue_until("second", &[], 2080);
+        let [certificate, key] = ["us.crt", "us.key"].map(|name| authority.directory().join(name));
+        let install = |from: &crate::support::security::Identity| {
+            std::fs::copy(&from.cert_file, &certificate).unwrap();
+            std::fs::copy(&from.key_file, &key).unwrap();
+        };
+        install(&first);
+        let secret = secret_file(authority.directory(), PASSWORD);
+        let extra = format!(
+            "[mirror.source.security]\nprotocol = \"SASL_SSL\"\n{}cert_file = {certificate:?}\nkey_file = {key:?}\n\
+             username = \"mirror\"\npassword_file = {secret:?}\n",
+            tls(&authority)
+        );
+        let (from, to) = (source.bootstrap(), destination.bootstrap());
+        let mut daemon = Daemon::start(&config(&from, &to, &[&topic], &extra));
+        let produce = async |seed: u64| {
+            let producer =
+                Producer::new(&source.direct_bootstrap(), &ProducerOptions::default()).await;
+            producer.produce(&topic, 0, &records(seed, 100)).await;
+            wait_for_same_end(&source.direct_bootstrap(), &to, &[&topic]).await;
+        };
+        produce(1).await;
+        let expiry = async |daemon: &mut Daemon| {
+            let metrics = daemon.metrics().await.unwrap();
+            let name = "truemirror_certificate_expiry_timestamp_seconds";
+            crate::support::daemon::series(&metrics, name, &[("use", "source of test")])[0]
+        };
+        let before = expiry(&mut daemon).await;
+
+        // Half of a pair, and a certificate that is cut off: what was there before stays in use.
+        std::fs::write(&certificate, "-----BEGIN CERTIFICATE-----\nMIIB").unwrap();
+        source.kill(1);
+        source.start_again(1);
+        source.wait_ready().await;
+        produce(2).await;
+        poll_until(
+            "a warning says that the old file content stays in use",
+            async || {
+                let kept = daemon.log_lines_with(&["WARN", "the old content stays in use"]);
+                (kept.len() == 1)
+                    .then_some(())
+                    .ok_or_else(|| format!("{kept:?}"))
+            },
+        )
+        .await;
+
+        // A new pair, and a new password.
+        install(&second);
+        let changed = format!("{PASSWORD}-changed");
+        add_scram_user(&source, "mirror", &changed).await;
+        std::fs::write(&secret, &changed).unwrap();
+        source.kill(1);
+        source.start_again(1);
+        source.wait_ready().await;
+        produce(3).await;
+        assert!(
+            expiry(&mut daemon).await < before,
+            "the second certificate ends earlier"
+        );
+        assert_equal(
+            &source.direct_bootstrap(),
+            &to,
+            &[&topic],
+            &CheckOptions::default(),
+        )
+        .await;
+        daemon.terminate().await;
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_refused_login_is_tried_again_with_pauses_and_at_once_with_another_password() {
+        let authority = Authority::new("directory");
+        let source = cluster("locked-source", "SASL_PLAINTEXT", with_sasl).await;
+        let (_, destination) = shared_pair().await;
+        add_scram_user(&source, "mirror", PASSWORD).await;
+        let topic = unique("locked");
+        source.create_topic(&topic, 8, 1, &[]).await;
+        let secret = secret_file(authority.directory(), "wrong");
+        let extra = format!(
+            "[mirror.source.security]\nprotocol = \"SASL_PLAINTEXT\"\nusername = \"mirror\"\npassword_file = {secret:?}\n"
+        );
+        let (from, to) = (source.bootstrap(), destination.bootstrap());
+        let begun = Instant::now();
+        let mut daemon = Daemon::start(&config(&from, &to, &[&topic], &extra));
+        let refused = || {
+            source
+                .broker_log(1)
+                .matches("Failed authentication")
+                .count()
+        };
+        poll_until("five logins were refused", async || match refused() {
+            5.. => Ok(()),
+            few => Err(format!("{few}")),
+        })
+        .await;
+        // 2 s or half of it, then twice that, and so on.
+        assert!(
+            begun.elapsed() > Duration::from_secs(15),
+            "{:?}",
+            begun.elapsed()
+        );
+        let said = daemon.warnings();
+        assert_eq!(said.len(), 1, "{said:#?}");
+        std::fs::write(&secret, PASSWORD).unwrap();
+        // With the wrong one it would not be tried again for 16 s at least; a round that looks for topics comes every 5 s.
+        daemon
+            .wait_logged(&["INFO", "cluster answers again", "side=source"])
+            .await;
+        daemon
+            .wait_until("all are MIRRORING", |status| {
+                count(status, "MIRRORING") == 8
+            })
+            .await;
+        daemon.terminate().await;
+    }
+}
+
+/// One set-up that is wrong: what is wrong with it, the security keys of the source, and what is said of it.
+struct Wrong {
+    what: &'static str,
+    source: String,
+    keys: String,
+    said: &'static [&'static str],
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn each_wrong_set_up_says_which_side_which_broker_what_was_seen_and_what_to_change() {
+    let foreign = Authority::new("somebody else");
+    let (plain, _) = shared_pair().await;
+    let SecurePair {
+        authority,
+        source: tls_only,
+        ..
+    } = tls_pair().await;
+    let SecurePair { source: sasl, .. } = login_pair().await;
+    let us = authority.issue("truemirror", &[]);
+    let our_expired = authority.issue_until("truemirror", &[], 2020);
+    let ssl = |rest: &str| format!("protocol = \"SSL\"\n{rest}");
+    let login = |mechanism: &str, secret: &str| {
+        let file = secret_file(authority.directory(), secret);
+        format!(
+            "protocol = \"SASL_PLAINTEXT\"\nsasl_mechanism = \"{mechanism}\"\nusername = \"mirror\"\npassword_file = {file:?}\n"
+        )
+    };
+    let ca = tls(authority);
+    let shows = |identity: &crate::support::security::Identity| {
+        format!(
+            "{ca}cert_file = {:?}\nkey_file = {:?}\n",
+            identity.cert_file, identity.key_file
+        )
+    };
+    let wrong = [
+        Wrong {
+            what: "TLS to a plain port",
+            source: plain.bootstrap(),
+            keys: ssl(&ca),
+            said: &[
+                "no TLS connection to 127.0.0.1:",
+                "does not speak TLS there",
+            ],
+        },
+        Wrong {
+            what: "plain to a TLS port",
+            source: tls_only.bootstrap(),
+            keys: String::new(),
+            said: &["127.0.0.1:", "SSL"],
+        },
+        Wrong {
+            what: "no certificate where one is asked for",
+            source: tls_only.bootstrap(),
+            keys: ssl(&ca),
+            said: &[
+                "127.0.0.1:",
+                "requires a client certificate: set cert_file and key_file",
+            ],
+        },
+        Wrong {
+            what: "a certificate of ours that has expired",
+            source: tls_only.bootstrap(),
+            keys: ssl(&shows(&our_expired)),
+            said: &["127.0.0.1:", "our certificate"],
+        },
+        Wrong {
+            what: "an authority that is not the broker's",
+            source: tls_only.bootstrap(),
+            keys: ssl(&(tls(&foreign)
+                + &format!(
+                    "cert_file = {:?}\nkey_file = {:?}\n",
+                    us.cert_file, us.key_file
+                ))),
+            said: &[
+                "127.0.0.1:",
+                "from an authority that is not trusted here",
+                "ca_file",
+            ],
+        },
+        Wrong {
+            what: "a wrong password",
+            source: sasl.bootstrap(),
+            keys: login("SCRAM-SHA-512", "another"),
+            said: &[
+                "no login at 127.0.0.1:",
+                "SCRAM-SHA-512 login as \"mirror\" was refused",
+            ],
+        },
+        Wrong {
+            what: "a mechanism that is not enabled",
+            source: sasl.bootstrap(),
+            keys: login("PLAIN", PASSWORD),
+            said: &[
+                "does not offer PLAIN, but SCRAM-SHA-512",
+                "set sasl_mechanism",
+            ],
+        },
+        Wrong {
+            what: "a login that nobody asks for",
+            source: plain.bootstrap(),
+            keys: login("SCRAM-SHA-512", PASSWORD),
+            said: &["does not ask for a login", "SASL_"],
+        },
+        Wrong {
+            what: "no login where one is asked for",
+            source: sasl.bootstrap(),
+            keys: String::new(),
+            said: &["asks for a login", "set protocol to SASL_PLAINTEXT"],
+        },
+        Wrong {
+            what: "a secret that is not there",
+            source: sasl.bootstrap(),
+            keys: login("SCRAM-SHA-512", PASSWORD).replace("secret-", "nothing-"),
+            said: &["nothing-", "cannot be read"],
+        },
+    ];
+    // The ports' own files are looked at as well.
+    let ports = "[listener.tls]\ncert_file = \"/nowhere.crt\"\nkey_file = \"/nowhere.key\"\n\
+                 [listener.sasl]\nusers_file = \"/nowhere.toml\"\n";
+    let (from, to) = (plain.bootstrap(), plain.direct_bootstrap());
+    let (code, printed) = check(&config(&from, &to, &["t"], ports)).await;
+    assert_eq!(code, Some(1), "{printed}");
+    for file in [
+        "/nowhere.crt cannot be read",
+        "/nowhere.toml cannot be read",
+    ] {
+        assert!(printed.contains(file), "{file}: {printed}");
+    }
+    for Wrong {
+        what,
+        source,
+        keys,
+        said,
+    } in wrong
+    {
+        let extra = format!("[mirror.source.security]\n{keys}");
+        let text = config(&source, &plain.direct_bootstrap(), &["t"], &extra);
+        // check names the cause without waiting for a request to time out.
+        let patient = "[destination]\nrequest_timeout = \"10m\"\n";
+        let (code, printed) = check(&text.replacen("[destination]\n", patient, 1)).await;
+        assert_eq!(code, Some(1), "{what}: {printed}");
+        for word in said {
+            assert!(
+                printed.contains(word),
+                "{what}: {word:?} is not in\n{printed}"
+            );
+        }
+        // At every level of the log: no secret is in any of it.
+        let mut daemon = Daemon::start_with(&text, &[("RUST_LOG", "trace")]);
+        let line = poll_until(what, async || {
+            daemon
+                .log_lines_with(&["WARN", "cluster cannot be reached"])
+                .first()
+                .cloned()
+                .ok_or_else(|| format!("{:#?}", daemon.log()))
+        })
+        .await;
+        assert!(line.contains("side=source"), "{line}");
+        for word in said {
+            // Quotes stand with a backslash in a log.
+            let plain = line.replace('\\', "");
+            assert!(plain.contains(word), "{what}: {word:?} is not in\n{line}");
+        }
+        assert!(!printed.contains(PASSWORD) && daemon.log_lines_with(&[PASSWORD]).is_empty());
+        assert_eq!(daemon.terminate().await.code(), Some(0), "{what}");
+    }
+}
+
+/// What `truemirror check` says of a configuration, with its quotes as they are.
+async fn check(text: &str) -> (Option<i32>, String) {
+    let directory = tempfile::tempdir().unwrap();
+    let file = directory.path().join("truemirror.toml");
+    std::fs::write(&file, text).unwrap();
+    let (code, printed) = operate::check(&file, &["--json"]).await;
+    (code, printed.replace("\\\"", "\""))
+}
+
+/// The words of a command against a daemon, with its exit code.
+async fn command(
+    daemon: &mut Daemon,
+    arguments: &[&str],
+    config: &std::path::Path,
+) -> (Option<i32>, String) {
+    let file = config.to_str().unwrap();
+    let output = operate(daemon, &[arguments, &["--command-config", file]].concat()).await;
+    (
+        output.status.code(),
+        text(&output.stdout) + &text(&output.stderr),
+    )
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn sidecars_log_in_at_each_other_and_operators_do_what_their_roles_allow() {
+    let authority = Authority::new("authority");
+    let (source, destination) = shared_pair().await;
+    let topic = unique("guarded");
+    source.create_topic(&topic, 8, 1, &[]).await;
+    let server = authority.issue("sidecar", &["127.0.0.1"]);
+    let users = authority.directory().join("users.toml");
+    let mut entries = String::new();
+    for (user, role) in [
+        ("sidecar", "peer"),
+        ("alice", "operator"),
+        ("olga", "observer"),
+    ] {
+        entries += &user_entry(user, role).await;
+    }
+    std::fs::write(&users, entries).unwrap();
+    let secret = secret_file(authority.directory(), PASSWORD);
+    let client = |user: &str| {
+        format!(
+            "protocol = \"SASL_SSL\"\n{}username = \"{user}\"\npassword_file = {secret:?}\n",
+            tls(&authority)
+        )
+    };
+    let (from, to) = (source.bootstrap(), destination.bootstrap());
+    let member = |member: &str| {
+        let listener = format!(
+            "[listener]\nbind = \"127.0.0.1:0\"\n[listener.tls]\ncert_file = {:?}\nkey_file = {:?}\n\
+             [listener.sasl]\nusers_file = {users:?}\n[peers.security]\n{}",
+            server.cert_file,
+            server.key_file,
+            client("sidecar")
+        );
+        config(&from, &to, &[&topic], "")
+            .replace("[listener]\nbind = \"127.0.0.1:0\"\n", &listener)
+            .replace("[group]\n", &format!("[group]\nmember_id = \"{member}\"\n"))
+    };
+    // Whatever is said at any level has no secret in it.
+    let trace = [("RUST_LOG", "trace")];
+    let mut one = Daemon::start_with(&member("one"), &trace);
+    let mut other = Daemon::start_with(&member("other"), &trace);
+    wait_shared(&mut [&mut one, &mut other], 8).await;
+
+    let file = |user: &str| {
+        let path = authority.directory().join(format!("{user}.toml"));
+        std::fs::write(&path, client(user)).unwrap();
+        path
+    };
+    let (alice, olga) = (file("alice"), file("olga"));
+    let describe = ["describe", "--mirror", "test"];
+    poll_until("both members answer", async || {
+        let (code, words) = command(&mut one, &describe, &olga).await;
+        assert_eq!(code, Some(0), "{words}");
+        let both = words.contains("8 partitions: 8 MIRRORING") && !words.contains("not answer");
+        both.then_some(()).ok_or(words)
+    })
+    .await;
+    let pause = ["pause", "--mirror", "test", "--all"];
+    let (code, words) = command(&mut one, &pause, &olga).await;
+    assert_eq!(code, Some(1), "{words}");
+    assert!(words.contains("needs the role operator"), "{words}");
+    // Wherever it is asked, it is passed on to the sidecar that coordinates the mirror. By its name: which topics `--all` means to
+    // resume depends on how far the pause is.
+    for daemon in [&mut one, &mut other] {
+        for verb in ["pause", "resume"] {
+            let arguments = [verb, "--mirror", "test", "--topics", &topic];
+            let (code, words) = command(daemon, &arguments, &alice).await;
+            assert_eq!(code, Some(0), "{words}");
+        }
+    }
+    wait_mirroring(&mut [&mut one, &mut other], 8).await;
+    // Without a login, and with a wrong password.
+    let bare = operate(&mut one, &["list"]).await;
+    assert_eq!(bare.status.code(), Some(1));
+    let words = text(&bare.stderr);
+    assert!(words.contains("TLS") || words.contains("SSL"), "{words}");
+    let wrong = authority.directory().join("wrong.toml");
+    let guess = secret_file(authority.directory(), "guess");
+    std::fs::write(
+        &wrong,
+        client("alice").replace(secret.to_str().unwrap(), guess.to_str().unwrap()),
+    )
+    .unwrap();
+    let (code, words) = command(&mut one, &["list"], &wrong).await;
+    assert_eq!(code, Some(1), "{words}");
+    assert!(
+        words.contains("SCRAM-SHA-512 login as \"alice\" was refused"),
+        "{words}"
+    );
+
+    for mut daemon in [one, other] {
+        let shown = daemon.metrics().await.unwrap() + &daemon.status().await.unwrap().to_string();
+        assert!(!shown.contains(PASSWORD));
+        daemon.terminate().await;
+        let said = daemon.log_lines_with(&[PASSWORD]);
+        assert!(said.is_empty(), "{said:#?}");
+        assert!(!daemon.log_lines_with(&["TRACE"]).is_empty());
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn no_password_token_or_key_password_is_said_anywhere() {
+    let SecurePair {
+        authority, source, ..
+    } = tls_pair().await;
+    let SecurePair { destination, .. } = login_pair().await;
+    let topic = unique("unsaid");
+    source.create_topic(&topic, 2, 1, &[]).await;
+    let us = authority.issue_for_encrypted_key("truemirror");
+    let directory = authority.directory();
+    let secret = secret_file(directory, PASSWORD);
+    let login = password("SCRAM-SHA-512", authority);
+    let users = directory.join("unsaid-users.toml");
+    let entries = user_entry("alice", "operator").await + &user_entry("sidecar", "peer").await;
+    std::fs::write(&users, entries).unwrap();
+    let peer = |user: &str, secret: &std::path::Path| {
+        format!(
+            "protocol = \"SASL_PLAINTEXT\"\nusername = \"{user}\"\npassword_file = {secret:?}\n"
+        )
+    };
+    let extra = format!(
+        "[mirror.source.security]\nprotocol = \"SSL\"\n{}cert_file = {:?}\nkey_file = {:?}\n\
+         key_password_env = \"KEY_PASSWORD\"\n",
+        tls(authority),
+        us.cert_file,
+        us.key_file
+    );
+    let (from, to) = (source.bootstrap(), destination.bootstrap());
+    let ours = config(&from, &to, &[&topic], &extra)
+        .replace(
+            "[listener]\nbind = \"127.0.0.1:0\"\n",
+            &format!(
+                "[listener]\nbind = \"127.0.0.1:0\"\ninsecure = true\n[listener.sasl]\nusers_file = {users:?}\n\
+                 [peers.security]\n{}",
+                peer("sidecar", &secret)
+            ),
+        )
+        .replace("[http]\n", &format!("[http]\ntoken_file = {secret:?}\n"))
+        + &format!("\n[destination.security]\nprotocol = \"SASL_PLAINTEXT\"\n{login}");
+    let environment = [("RUST_LOG", "trace"), ("KEY_PASSWORD", PASSWORD)];
+    let mut daemon = Daemon::start_with(&ours, &environment);
+    let mut said = Vec::new();
+
+    // As it works: what operators, Prometheus and readers of the state topic see.
+    let file = |user: &str, secret: &str| {
+        let path = directory.join(unique("client.toml"));
+        std::fs::write(&path, peer(user, &secret_file(directory, secret))).unwrap();
+        path
+    };
+    let (alice, wrong) = (file("alice", PASSWORD), file("alice", "guess"));
+    let describe = ["describe", "--mirror", "test", "--json"];
+    let words = poll_until("both are MIRRORING", async || {
+        let (code, words) = command(&mut daemon, &describe, &alice).await;
+        let done = code == Some(0) && words.matches("\"MIRRORING\"").count() >= 2;
+        done.then_some(words.clone()).ok_or(words)
+    })
+    .await;
+    said.push(words);
+    let token = format!("Authorization: Bearer {PASSWORD}\r\n");
+    for (headers, path, status) in [
+        (&*token, "/metrics", "HTTP/1.0 200 "),
+        (&*token, "/api/v1/status", "HTTP/1.0 200 "),
+        (&*token, "/readyz", "HTTP/1.0 200 "),
+        ("", "/metrics", "HTTP/1.0 401 "),
+    ] {
+        let (head, body) = daemon.get_as(headers, path).await.unwrap();
+        assert!(head.starts_with(status), "{path}: {head}");
+        said.extend([head, body]);
+    }
+    let mut read = 0;
+    for partition in 0..4 {
+        let name = format!("{}-{partition}", state_topic(&[&topic]));
+        let files = destination.broker_log_dir(1).join(name).read_dir().unwrap();
+        for file in files {
+            let bytes = std::fs::read(file.unwrap().path()).unwrap();
+            read += bytes.len();
+            said.push(String::from_utf8_lossy(&bytes).into_owned());
+        }
+    }
+    assert!(read > 1_000, "{read} bytes of states");
+
+    // As it fails: a wrong password, a key that cannot be read, a file with faults.
+    let (code, words) = command(&mut daemon, &["list"], &wrong).await;
+    assert_eq!(code, Some(1), "{words}");
+    said.push(words);
+    for (from, to) in [
+        (
+            "key_password_env = \"KEY_PASSWORD\"",
+            "key_password_file = \"/nonexistent\"",
+        ),
+        ("key_password_env = \"KEY_PASSWORD\"", ""),
+        ("password_file", "password_fil"),
+        ("username = \"mirror\"", "username = \"nobody\""),
+    ] {
+        let broken = ours.replace(from, to);
+        assert_ne!(broken, ours);
+        let (code, words) = check(&broken).await;
+        assert!(matches!(code, Some(1 | 78)), "{from}: {code:?}: {words}");
+        said.push(words);
+    }
+    daemon.terminate().await;
+    said.extend(daemon.log());
+    assert!(said.iter().any(|line| line.contains("TRACE")));
+    let leaks: Vec<_> = said
+        .iter()
+        .filter(|words| words.contains(PASSWORD))
+        .collect();
+    assert!(leaks.is_empty(), "{leaks:#?}");
+}
+
+/// What `truemirror user` makes of [`PASSWORD`].
+async fn user_entry(user: &str, role: &str) -> String {
+    let mut child = tokio::process::Command::new(env!("CARGO_BIN_EXE_truemirror"))
+        .args(["user", user, "--role", role])
+        .stdin(std::process::Stdio::piped())
+        .stdout(std::process::Stdio::piped())
+        .spawn()
+        .unwrap();
+    let mut input = child.stdin.take().unwrap();
+    input
+        .write_all(format!("{PASSWORD}\n").as_bytes())
+        .await
+        .unwrap();
+    drop(input);
+    let output = child.wait_with_output().await.unwrap();
+    assert!(output.status.success());
+    text(&output.stdout)
+}
+
+/// Lets `mirror` do this, and nothing else, with a topic.
+async fn allow(cluster: &KafkaCluster, topic: &str, operations: &[i8]) {
+    let rules = operations.iter().map(|operation| {
+        AclCreation::default()
+            // TOPIC, LITERAL, ALLOW.
+            .with_resource_type(2)
+            .with_resource_name(StrBytes::from_string(topic.into()))
+            .with_resource_pattern_type(3)
+            .with_principal(StrBytes::from_static_str("User:mirror"))
+            .with_host(StrBytes::from_static_str("*"))
+            .with_operation(*operation)
+            .with_permission_type(3)
+    });
+    let request = CreateAclsRequest::default().with_creations(rules.collect());
+    let answer = cluster.admin(3, &request).await;
+    assert!(
+        answer.results.iter().all(|result| result.error_code == 0),
+        "{answer:?}"
+    );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_missing_right_stops_what_it_is_for_and_heals_when_it_is_granted() {
+    const READ: i8 = 3;
+    const DESCRIBE: i8 = 8;
+    const DESCRIBE_CONFIGS: i8 = 10;
+    let authority = Authority::new("directory");
+    let source = cluster("acl-source", "SASL_PLAINTEXT", |options| {
+        with_sasl(options).with(
+            "authorizer.class.name",
+            "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
+        )
+    })
+    .await;
+    let (_, destination) = shared_pair().await;
+    add_scram_user(&source, "mirror", PASSWORD).await;
+    let [all, unread, unknown] = ["all", "unread", "unknown"].map(unique);
+    for topic in [&all, &unread, &unknown] {
+        source.create_topic(topic, 1, 1, &[]).await;
+        let producer = Producer::new(&source.direct_bootstrap(), &ProducerOptions::default()).await;
+        producer.produce(topic, 0, &records(7, 100)).await;
+    }
+    allow(&source, &all, &[READ, DESCRIBE, DESCRIBE_CONFIGS]).await;
+    allow(&source, &unread, &[DESCRIBE, DESCRIBE_CONFIGS]).await;
+    allow(&source, &unknown, &[READ, DESCRIBE]).await;
+    let keys = password("SCRAM-SHA-512", &authority);
+    let security = format!("[mirror.source.security]\nprotocol = \"SASL_PLAINTEXT\"\n{keys}");
+    let extra = format!("[mirror.quotas]\nsync = true\n\n{security}");
+    let topics = [&*all, &*unread, &*unknown];
+    let (from, to) = (source.bootstrap(), destination.bootstrap());
+    let text = config(&from, &to, &topics, &extra);
+    let (code, printed) = check(&text).await;
+    assert_eq!(code, Some(1), "{printed}");
+    for topic in [&unread, &unknown] {
+        assert!(printed.contains(&**topic), "{topic}: {printed}");
+    }
+    let directory = tempfile::tempdir().unwrap();
+    let file = directory.path().join("truemirror.toml");
+    std::fs::write(&file, &text).unwrap();
+    let (code, planned) = operate::offline("plan", &file, &["--json"]).await;
+    assert_eq!(code, Some(1), "{planned}");
+    for words in [
+        "configs at the source: DescribeConfigs: TOPIC_AUTHORIZATION_FAILED (29)",
+        "--operation DescribeConfigs --cluster",
+        "not compared: the source: DescribeUserScramCredentials",
+        "--operation Describe --cluster",
+    ] {
+        assert!(planned.contains(words), "{words} in {planned}");
+    }
+    let mut daemon = Daemon::start(&text);
+    wait_for_same_end(&source.direct_bootstrap(), &to, &[&all]).await;
+    poll_until("the right to quotas is missed", async || {
+        let words = [
+            "client quotas are not copied",
+            "the source: DescribeClientQuotas",
+            "--operation DescribeConfigs --cluster",
+        ];
+        let found = daemon.log_lines_with(&words).len();
+        (found == 1).then_some(()).ok_or_else(|| found.to_string())
+    })
+    .await;
+    let said = |status: &Value, topic: &str, words: &str| {
+        let topic_errors = status["mirrors"][0]["topic_errors"].to_string();
+        let partitions = partitions(status)
+            .iter()
+            .filter(|one| one["topic"] == topic);
+        let reasons: String = partitions.map(|one| one["reason"].to_string()).collect();
+        (topic_errors.contains(topic) && topic_errors.contains(words)) || reasons.contains(words)
+    };
+    daemon
+        .wait_until(
+            "the status names the authorization errors of both topics",
+            |status| {
+                said(status, &unread, "TOPIC_AUTHORIZATION_FAILED")
+                    && said(status, &unknown, "TOPIC_AUTHORIZATION_FAILED")
+            },
+        )
+        .await;
+    allow(&source, &unread, &[READ]).await;
+    allow(&source, &unknown, &[DESCRIBE_CONFIGS]).await;
+    wait_for_same_end(&source.direct_bootstrap(), &to, &topics).await;
+    let options = CheckOptions::default();
+    assert_equal(&source.direct_bootstrap(), &to, &topics, &options).await;
+    daemon.terminate().await;
+}

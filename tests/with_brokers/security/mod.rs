@@ -1,0 +1,6 @@
+//! TLS, logins, permissions and ACLs.
+
+pub(crate) mod acls;
+pub(crate) mod connections;
+mod permissions;
+mod read_only;

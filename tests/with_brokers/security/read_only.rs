@@ -1,0 +1,467 @@
+//! Mirrored topics that nobody else may write to (`read_only = "acl"`): who is refused, and that it ends. The clusters are those of the
+//! tests of access rules: truemirror is a super user on their plain listener, and the user `mirror`, who logs in, is none.
+
+use std::time::Duration;
+
+use rand::rngs::StdRng;
+use rand::{Rng, SeedableRng};
+use serde_json::Value;
+use tokio::time::sleep;
+use truemirror::domain::state::{DesiredState, PartitionState};
+use truemirror::domain::state_log::{PartitionValue, StateKey, StateValue, TopicValue};
+use truemirror::domain::types::TopicId;
+
+use crate::failover::runbook::Runbook;
+use crate::security::acls::{
+    ALL, ALLOW, CLUSTER, DENY, GROUP, LITERAL, PREFIXED, Rule, TOPIC, TRANSACTIONAL_ID, WRITE, all,
+    create, delete, guarded_pair, read, rule, wait_rules,
+};
+use crate::states::fixtures::{make_state_topic, partition_key, state_record};
+use crate::support::daemon::{Daemon, config, state_topic};
+use crate::support::kafka::{KafkaCluster, shared_pair, unique};
+use crate::support::operate::{check, delete_when_restored, described, done, offline};
+use crate::support::process::{free_port, signal};
+use crate::support::producer::{Producer, ProducerOptions, records};
+use crate::support::security::{PASSWORD, secret_file};
+use crate::support::status::{scaled, seed, wait_mirrored, wait_rounds};
+use crate::support::steps::{arrives, produce, reconfigure, wait_config, wait_in};
+use crate::support::{HANG, poll_until};
+
+/// What denies everybody to write to a topic.
+fn deny(topic: &str) -> Rule {
+    rule((TOPIC, topic, LITERAL), "*", "*", WRITE, DENY)
+}
+
+/// What allows the user `mirror` to write to a topic.
+fn allow(topic: &str) -> Rule {
+    rule((TOPIC, topic, LITERAL), "mirror", "*", WRITE, ALLOW)
+}
+
+/// The configuration of a mirror of these topics, of one process that looks at rules often.
+fn configured(
+    source: &KafkaCluster,
+    destination: &KafkaCluster,
+    topics: &[&str],
+    read_only: &str,
+    extra: &str,
+) -> String {
+    let (from, to) = (source.direct_bootstrap(), destination.direct_bootstrap());
+    let often = format!("metadata_refresh_interval = \"500ms\"\nread_only = \"{read_only}\"");
+    config(&from, &to, topics, extra).replacen("metadata_refresh_interval = \"1s\"", &often, 1)
+}
+
+/// A producer that logs in as `mirror`.
+async fn stranger(cluster: &KafkaCluster) -> Producer {
+    let login = [
+        ("security.protocol", "SASL_PLAINTEXT"),
+        ("sasl.mechanism", "PLAIN"),
+        ("sasl.username", "mirror"),
+        ("sasl.password", PASSWORD),
+    ];
+    let options = ProducerOptions {
+        extra: login.map(|(key, value)| (key.into(), value.into())).into(),
+        ..ProducerOptions::default()
+    };
+    Producer::new(&cluster.bootstrap(), &options).await
+}
+
+/// The record is refused for want of a right.
+async fn assert_refused(producer: &Producer, topic: &str) {
+    let outcome = producer.try_produce(topic, 0, &records(7, 1)).await;
+    let error = outcome[0].as_ref().expect_err("the record was taken");
+    assert!(error.contains("opic authorization failed"), "{error}");
+}
+
+/// What the mirror's job says hinders it, once it says so.
+async fn wait_hindered(daemon: &mut Daemon, words: &str) {
+    daemon
+        .wait_until(words, |status| {
+            let jobs = status["mirrors"][0]["jobs"].as_array().unwrap();
+            let job = jobs.iter().find(|job| job["name"] == "read_only");
+            let said = job.and_then(|job| job["last_error"].as_str());
+            said.is_some_and(|said| said.contains(words))
+        })
+        .await;
+}
+
+/// Whether `describe` shows the topic as denied.
+async fn is_shown_denied(daemon: &mut Daemon, topic: &str) -> bool {
+    let shown = described(daemon).await;
+    let mut shown = shown.iter().filter(|one| one["topic"] == topic);
+    shown.any(|one| one["writeDenied"] == Value::Bool(true))
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn others_are_refused_from_the_hold_to_stopped_and_no_longer() {
+    let turn = guarded_pair().await;
+    let (source, destination) = (turn.source, turn.destination);
+    let topic = unique("denied");
+    source.create_topic(&topic, 1, 1, &[]).await;
+    produce(source, &topic, 0, &records(1, 100)).await;
+    let own = allow(&topic);
+    create(destination, std::slice::from_ref(&own)).await;
+    // The source is a destination, too, and denies the same.
+    let copied = read(&topic, "u");
+    create(source, &[deny(&topic), copied.clone()]).await;
+    let extra = "[mirror.acls]\ninclude = [\"*\"]\n";
+    let text = configured(source, destination, &[&topic], "acl", extra);
+    let mut daemon = Daemon::start(&text);
+    arrives(source, destination, &[&topic]).await;
+    wait_mirrored(&mut daemon, &topic, 0).await;
+    let mirrored = [own.clone(), copied.clone(), deny(&topic)];
+    wait_rules(destination, &mirrored).await;
+    poll_until("it is shown", async || {
+        let shown = is_shown_denied(&mut daemon, &topic).await;
+        shown.then_some(()).ok_or_else(|| "not yet".to_owned())
+    })
+    .await;
+    let shown = done(&mut daemon, &["describe"]).await;
+    assert!(
+        shown.contains(&format!("{topic}: read-only while mirrored")),
+        "{shown}"
+    );
+    let writer = stranger(destination).await;
+    assert_refused(&writer, &topic).await;
+    produce(source, &topic, 0, &records(2, 100)).await;
+    arrives(source, destination, &[&topic]).await;
+
+    // What is ours is in the state topic; a rule that somebody removes comes back.
+    daemon.kill();
+    delete(destination, Some(&deny(&topic))).await;
+    daemon.start_again();
+    wait_rules(destination, &mirrored).await;
+    done(&mut daemon, &["pause", "--mirror", "test", "--all"]).await;
+    wait_in(&mut daemon, &topic, 0, "PAUSED").await;
+    wait_rounds(&mut daemon, "read_only", 2).await;
+    assert_refused(&writer, &topic).await;
+    done(&mut daemon, &["resume", "--mirror", "test", "--all"]).await;
+    wait_in(&mut daemon, &topic, 0, "MIRRORING").await;
+
+    let (code, printed) = check(&daemon.config_file(), &["--json"]).await;
+    assert_eq!(code, Some(0), "{printed}");
+    assert!(printed.contains("can be a super user"), "{printed}");
+    let (code, planned) = offline("plan", &daemon.config_file(), &["--json"]).await;
+    assert_eq!(code, Some(0), "{planned}");
+    let by_hand = format!(
+        "kafka-acls.sh --bootstrap-server {} --remove --force --deny-principal 'User:*' --operation Write --topic {topic}",
+        destination.direct_bootstrap()
+    );
+    assert!(planned.contains(&by_hand), "{planned}");
+
+    done(&mut daemon, &["stop", "--mirror", "test", "--all", "--yes"]).await;
+    wait_in(&mut daemon, &topic, 0, "STOPPED").await;
+    let after = [own, copied].into();
+    assert_eq!(all(destination).await, after);
+    writer.produce(&topic, 0, &records(8, 1)).await;
+    assert!(!is_shown_denied(&mut daemon, &topic).await);
+    delete_when_restored(&mut daemon).await;
+    assert_eq!(all(destination).await, after);
+    for level in ["WARN", "ERROR"] {
+        let lines = daemon.log_lines_with(&[level, "ACL"]);
+        assert!(lines.is_empty(), "{lines:#?}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn nothing_is_denied_by_who_would_be_denied_too() {
+    let turn = guarded_pair().await;
+    let (source, destination) = (turn.source, turn.destination);
+    let topic = unique("ordinary");
+    source.create_topic(&topic, 1, 1, &[]).await;
+    let everything = [
+        rule((TOPIC, "*", LITERAL), "mirror", "*", ALL, ALLOW),
+        rule((GROUP, "*", LITERAL), "mirror", "*", ALL, ALLOW),
+        rule((TRANSACTIONAL_ID, "*", LITERAL), "mirror", "*", ALL, ALLOW),
+        rule(
+            (CLUSTER, "kafka-cluster", LITERAL),
+            "mirror",
+            "*",
+            ALL,
+            ALLOW,
+        ),
+    ];
+    create(destination, &everything).await;
+    // A super user once, and none any more: what was denied is lifted, or the mirror would be refused.
+    let text = configured(source, destination, &[&topic], "acl", "");
+    let mut daemon = Daemon::start(&text);
+    let denied = [&everything[..], &[deny(&topic)]].concat();
+    wait_rules(destination, &denied).await;
+    daemon.kill();
+    let directory = tempfile::tempdir().unwrap();
+    let file = secret_file(directory.path(), PASSWORD);
+    let (plain, client) = (destination.direct_bootstrap(), destination.bootstrap());
+    reconfigure(&daemon, &plain, &client);
+    let login = format!(
+        "[destination.security]\nprotocol = \"SASL_PLAINTEXT\"\nsasl_mechanism = \"PLAIN\"\nusername = \"mirror\"\npassword_file = {file:?}\n\n[listener]"
+    );
+    reconfigure(&daemon, "[listener]", &login);
+    daemon.start_again();
+    wait_hindered(&mut daemon, "is no super user").await;
+    wait_rules(destination, &everything).await;
+    produce(source, &topic, 0, &records(1, 100)).await;
+    arrives(source, destination, &[&topic]).await;
+    wait_mirrored(&mut daemon, &topic, 0).await;
+    let shown = done(&mut daemon, &["describe"]).await;
+    assert!(
+        shown.contains("mirror test, read_only: truemirror's principal is no super user"),
+        "{shown}"
+    );
+    assert!(!is_shown_denied(&mut daemon, &topic).await);
+    let said = daemon.log_lines_with(&["WARN", "no super user"]);
+    assert_eq!(said.len(), 1, "{said:#?}");
+    // All is allowed: that this is no super user shows only by a DENY, which a check does not put.
+    let (code, printed) = check(&daemon.config_file(), &["--json"]).await;
+    assert_eq!(code, Some(0), "{printed}");
+    assert!(printed.contains("can be a super user"), "{printed}");
+    delete(destination, Some(&everything[3])).await;
+    let cluster = |operation| {
+        rule(
+            (CLUSTER, "kafka-cluster", LITERAL),
+            "mirror",
+            "*",
+            operation,
+            ALLOW,
+        )
+    };
+    // Describe and CREATE.
+    create(destination, &[cluster(8), cluster(5)]).await;
+    let (code, printed) = check(&daemon.config_file(), &["--json"]).await;
+    assert_eq!(code, Some(1), "{printed}");
+    for words in [
+        "Alter on the destination cluster is missing",
+        "--operation Alter --cluster",
+        "is not a super user on broker 1 (it lacks the cluster operations",
+        "super.users",
+    ] {
+        assert!(printed.contains(words), "{words} in {printed}");
+    }
+    let (code, planned) = offline("plan", &daemon.config_file(), &["--json"]).await;
+    assert_eq!(code, Some(1), "{planned}");
+    assert!(
+        planned.contains("truemirror does not deny Write"),
+        "{planned}"
+    );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn no_kill_leaves_a_rule_and_an_operators_stays() {
+    let turn = guarded_pair().await;
+    let (source, destination) = (turn.source, turn.destination);
+    let mut dice = StdRng::seed_from_u64(seed());
+    let [free, own] = ["free", "own"].map(unique);
+    let operators = deny(&own);
+    create(destination, std::slice::from_ref(&operators)).await;
+    for topic in [&free, &own] {
+        source.create_topic(topic, 1, 1, &[]).await;
+        produce(source, topic, 0, &records(1, 10)).await;
+    }
+    let text = configured(source, destination, &[&free, &own], "acl", "");
+    let mut daemon = Daemon::start(&text);
+    let stop = ["stop", "--mirror", "test", "--all", "--yes"];
+    let start = ["start", "--mirror", "test", "--all"];
+    for _ in 0..scaled(2, 20) {
+        for _ in 0..2 {
+            sleep(Duration::from_millis(dice.random_range(0..2_500))).await;
+            daemon.kill();
+            daemon.start_again();
+        }
+        wait_rules(destination, &[deny(&free), operators.clone()]).await;
+        for topic in [&free, &own] {
+            wait_in(&mut daemon, topic, 0, "MIRRORING").await;
+        }
+        done(&mut daemon, &stop).await;
+        sleep(Duration::from_millis(dice.random_range(0..600))).await;
+        daemon.kill();
+        daemon.start_again();
+        for topic in [&free, &own] {
+            wait_in(&mut daemon, topic, 0, "STOPPED").await;
+        }
+        assert_left(destination, std::slice::from_ref(&operators)).await;
+        // Nothing but the fence was appended at the destination, so that it is compared and found ahead: recreated.
+        reconfigure_to_recreate(&mut daemon);
+        done(&mut daemon, &start).await;
+    }
+}
+
+/// These rules are left now. One by which somebody finds out whether he is a super user may be there for a moment more.
+async fn assert_left(cluster: &KafkaCluster, wanted: &[Rule]) {
+    let mut found = all(cluster).await;
+    found.retain(|(_, name, ..)| !name.starts_with("truemirror-probe-"));
+    assert_eq!(found, wanted.iter().cloned().collect());
+    wait_rules(cluster, wanted).await;
+}
+
+/// What was stopped can be started again.
+fn reconfigure_to_recreate(daemon: &mut Daemon) {
+    let file = daemon.config_file();
+    let text = std::fs::read_to_string(&file).unwrap();
+    if !text.contains("recreate") {
+        daemon.kill();
+        let text = text + "\n[mirror.policy]\non_divergence = \"recreate\"\n";
+        std::fs::write(&file, text).unwrap();
+        daemon.start_again();
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn another_file_lifts_and_denies() {
+    let turn = guarded_pair().await;
+    let (source, destination) = (turn.source, turn.destination);
+    let [stays, goes] = ["stays", "goes"].map(unique);
+    for topic in [&stays, &goes] {
+        source.create_topic(topic, 1, 1, &[]).await;
+    }
+    let text = configured(source, destination, &[&stays, &goes], "acl", "");
+    let mut daemon = Daemon::start(&text);
+    wait_rules(destination, &[deny(&stays), deny(&goes)]).await;
+    let reload = |daemon: &Daemon, from: &str, to: &str| {
+        reconfigure(daemon, from, to);
+        signal(daemon.pid().unwrap(), "HUP");
+    };
+    reload(&daemon, &format!(", {goes:?}]"), "]");
+    wait_in(&mut daemon, &goes, 0, "STOPPED").await;
+    assert_left(destination, &[deny(&stays)]).await;
+    reload(&daemon, "read_only = \"acl\"", "read_only = \"detect\"");
+    wait_rules(destination, &[]).await;
+    produce(source, &stays, 0, &records(1, 100)).await;
+    arrives(source, destination, &[&stays]).await;
+    poll_until("it is shown", async || {
+        let shown = is_shown_denied(&mut daemon, &stays).await;
+        (!shown).then_some(()).ok_or_else(|| "not yet".to_owned())
+    })
+    .await;
+    reload(&daemon, "read_only = \"detect\"", "read_only = \"acl\"");
+    wait_rules(destination, &[deny(&stays)]).await;
+    done(&mut daemon, &["stop", "--mirror", "test", "--all", "--yes"]).await;
+    wait_in(&mut daemon, &stays, 0, "STOPPED").await;
+    assert_left(destination, &[]).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn what_plan_and_the_runbook_print_removes_a_rule_by_hand() {
+    let turn = guarded_pair().await;
+    let (source, destination) = (turn.source, turn.destination);
+    // The topic of the runbook.
+    let topic = "orders";
+    source.create_topic(topic, 1, 1, &[]).await;
+    // Others are left alone by it.
+    let others = [
+        allow(topic),
+        rule((TOPIC, topic, PREFIXED), "*", "*", WRITE, DENY),
+    ];
+    create(destination, &others).await;
+    let text = configured(source, destination, &[topic], "acl", "");
+    let mut daemon = Daemon::start(&text);
+    wait_rules(destination, &[&others[..], &[deny(topic)]].concat()).await;
+    daemon.kill();
+    let (code, planned) = offline("plan", &daemon.config_file(), &["--json"]).await;
+    assert_eq!(code, Some(0), "{planned}");
+    let planned: Value = serde_json::from_str(&planned).unwrap();
+    let rows = planned["rows"].as_array().unwrap();
+    let row = rows.iter().find(|row| row["what"] == "read-only acl");
+    let row = row.unwrap_or_else(|| panic!("{planned:#}"));
+    assert_eq!(row["action"], "leave");
+    let (_, command) = row["remark"]
+        .as_str()
+        .unwrap()
+        .split_once("to remove it yourself: ")
+        .unwrap();
+    let directory = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
+    let scripts = [("kafka-acls.sh", "org.apache.kafka.tools.AclCommand")];
+    destination.write_scripts(directory.path(), &scripts);
+    let path = format!(
+        "{}:{}",
+        directory.path().display(),
+        std::env::var("PATH").unwrap()
+    );
+    let server = destination.direct_bootstrap();
+    let runbook = Runbook::of_docs();
+    let [list, remove] = runbook.commands("Producers cannot write") else {
+        panic!("it has other commands");
+    };
+    assert_eq!(command, remove.replace("$DESTINATION", &server));
+    for (line, words) in [(list, "permissionType=DENY"), (remove, "")] {
+        let mut shell = tokio::process::Command::new("bash");
+        let shell = shell.args(["-euc", line]).env("PATH", &path);
+        let ran = shell.env("DESTINATION", &server).output();
+        let ran = tokio::time::timeout(HANG, ran).await.unwrap().unwrap();
+        assert!(ran.status.success(), "{line}: {ran:?}");
+        let printed = String::from_utf8(ran.stdout).unwrap();
+        assert!(printed.contains(words), "{line}: {printed}");
+    }
+    wait_rules(destination, &others).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn without_an_authorizer_it_is_said_and_mirrored() {
+    let (source, destination) = shared_pair().await;
+    let topic = unique("open");
+    source.create_topic(&topic, 1, 1, &[]).await;
+    produce(source, &topic, 0, &records(1, 100)).await;
+    let text = configured(source, destination, &[&topic], "acl", "");
+    let mut daemon = Daemon::start(&text);
+    arrives(source, destination, &[&topic]).await;
+    wait_hindered(&mut daemon, "has no authorizer").await;
+    let failures = "truemirror_sync_failures_total";
+    poll_until("several looks", async || {
+        let count = daemon.metric_sum(failures, &[("task", "read_only")]).await;
+        (count >= 3.0)
+            .then_some(())
+            .ok_or_else(|| count.to_string())
+    })
+    .await;
+    let said = daemon.log_lines_with(&["no authorizer"]);
+    assert_eq!(said.len(), 1, "{said:#?}");
+    let (code, printed) = check(&daemon.config_file(), &["--json"]).await;
+    assert_eq!(code, Some(1), "{printed}");
+    assert!(
+        printed.contains("the destination has no authorizer"),
+        "{printed}"
+    );
+    done(&mut daemon, &["stop", "--mirror", "test", "--all", "--yes"]).await;
+    wait_in(&mut daemon, &topic, 0, "STOPPED").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn what_was_stopped_before_a_crash_is_given_back_without_its_source_or_an_authorizer() {
+    let (_, destination) = shared_pair().await;
+    let topic = unique("crashed");
+    let held = [("retention.ms", "-1")];
+    destination.create_topic(&topic, 1, 1, &held).await;
+    let state = state_topic(&[&topic]);
+    make_state_topic(destination, &state, 1, &[]).await;
+    let partition = PartitionValue {
+        state: PartitionState::Stopped,
+        previous_state: PartitionState::Stopping,
+        state_epoch: 5,
+        ..PartitionValue::default()
+    };
+    // The rule is of a time when there was an authorizer.
+    let stopped = TopicValue {
+        desired: DesiredState::Stopped,
+        state_epoch: 3,
+        source_topic_id: TopicId([7; 16]),
+        restored_configs: vec![("retention.ms".into(), Some("86400000".into()))],
+        write_denied: true,
+        ..TopicValue::default()
+    };
+    let key = StateKey::Topic {
+        mirror: "test".into(),
+        topic: topic.as_str().into(),
+    };
+    let written = [
+        state_record(
+            StateKey::Partition(partition_key("test", &topic, 0)),
+            Some(StateValue::Partition(partition)),
+        ),
+        state_record(key, Some(StateValue::Topic(stopped))),
+    ];
+    produce(destination, &state, 0, &written).await;
+    let dead = format!("127.0.0.1:{}", free_port());
+    let text = config(&dead, &destination.direct_bootstrap(), &[&topic], "");
+    let mut daemon = Daemon::start(&text.replace("partitions = 4", "partitions = 1"));
+    wait_in(&mut daemon, &topic, 0, "STOPPED").await;
+    wait_config(destination, &topic, "retention.ms", "86400000").await;
+    let said = daemon.log_lines_with(&["WARN", "no authorizer any more", &topic]);
+    assert_eq!(said.len(), 1, "{:#?}", daemon.log());
+}

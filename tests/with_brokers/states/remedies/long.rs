@@ -1,0 +1,513 @@
+//! Each reason of docs/failures.md, followed to MIRRORING by the steps that it names. Must not take a step twice, nor a step that neither
+//! the reason nor the manual names.
+
+use kafka_protocol::messages::DescribeConfigsResponse;
+use kafka_protocol::messages::fetch_response::EpochEndOffset;
+
+use super::case::{Case, filled};
+use crate::security::acls::{
+    self, ALL, ALLOW, CLUSTER, GROUP, LITERAL, PREFIXED, TOPIC, guarded_pair, rule,
+};
+use crate::support::daemon::{another_mirror, config};
+use crate::support::ends::ends;
+use crate::support::kafka::{ConfigOf, KafkaCluster, shared_pair, unique};
+use crate::support::operate::done;
+use crate::support::pairs::{Turn, proxied_pair};
+use crate::support::poll_until;
+use crate::support::process::signal;
+use crate::support::producer::{Producer, ProducerOptions, TestRecord, records};
+use crate::support::proxy::{Action, Rule};
+use crate::support::raw::{FETCH, on_answer, on_fetch_answer, on_records_with};
+use crate::support::security::{PASSWORD, secret_file};
+use crate::support::status::wait_mirrored;
+use crate::support::steps::{end, grow, produce, reconfigure, restart, stop_and_time, trim};
+
+const FAIL_AT_GAPS: &str = "[mirror.policy]\non_gap = \"fail\"";
+
+// ---- the copy differs from the source
+
+#[tokio::test]
+async fn a_destination_that_is_ahead_is_mirrored_again() {
+    let mut case = Case::healthy(shared_pair().await, "").await;
+    end(&mut case.daemon).await;
+    produce(case.destination, &case.topic, 0, &records(2, 3)).await;
+    case.daemon.start_again();
+    case.fails("the destination is ahead").await;
+    case.mirrors_again().await;
+}
+
+#[tokio::test]
+async fn a_copy_without_its_first_records_is_mirrored_again() {
+    let mut case = Case::healthy(shared_pair().await, "").await;
+    trim(case.destination, &case.topic, 6).await;
+    case.fails("records were deleted on the destination").await;
+    case.mirrors_again().await;
+}
+
+#[tokio::test]
+async fn a_source_that_lost_its_log_is_mirrored_again() {
+    let turn = proxied_pair().await;
+    let source = turn.source;
+    let mut case = Case::healthy((source, turn.destination), "").await;
+    let log = source.broker_log_dir(1).join(format!("{}-0", case.topic));
+    let lose_the_log = async || {
+        source.stop(1).await;
+        std::fs::remove_dir_all(&log).unwrap();
+        source.start_again(1);
+        source.wait_ready().await;
+    };
+    lose_the_log().await;
+    case.fails("the source's log was replaced").await;
+    case.mirrors_again().await;
+
+    // A broker that cannot compare epochs answers OFFSET_OUT_OF_RANGE.
+    let out_of_range = on_fetch_answer(|answer| {
+        let topics = answer.responses.iter_mut();
+        for partition in topics.flat_map(|topic| &mut topic.partitions) {
+            if partition.diverging_epoch.end_offset >= 0 {
+                partition.diverging_epoch = EpochEndOffset::default();
+                partition.error_code = 1;
+            }
+        }
+    });
+    source
+        .proxy()
+        .add(Rule::on(FETCH, Action::ReplaceAnswer(out_of_range)));
+    lose_the_log().await;
+    case.fails("was replaced or lost its tail").await;
+    case.mirrors_again().await;
+}
+
+#[tokio::test]
+async fn logs_without_a_common_offset_are_mirrored_again() {
+    let pair @ (source, destination) = shared_pair().await;
+    let topic = filled(source, &[]).await;
+    trim(source, &topic, 8).await;
+    destination.create_topic(&topic, 1, 1, &[]).await;
+    produce(destination, &topic, 0, &records(2, 3)).await;
+    let mut case = Case::start(pair, &topic, "");
+    case.fails("cannot be compared").await;
+    case.mirrors_again().await;
+}
+
+#[tokio::test]
+async fn an_open_transaction_is_ended_and_its_records_go_with_the_topic() {
+    let pair @ (source, destination) = shared_pair().await;
+    let topic = filled(source, &[]).await;
+    destination.create_topic(&topic, 1, 1, &[]).await;
+    let mut options = ProducerOptions::default().transactional(&topic);
+    options
+        .extra
+        .push(("transaction.timeout.ms".into(), "600000".into()));
+    let producer = Producer::new(&destination.bootstrap(), &options).await;
+    producer.begin().await;
+    producer.produce(&topic, 0, &records(2, 3)).await;
+    let mut case = Case::start(pair, &topic, "");
+    case.fails("holds an open transaction").await;
+    producer.abort().await;
+    // The broker writes the marker after its answer.
+    poll_until("the transaction has ended", async || {
+        let found = ends(&destination.bootstrap(), &topic, "read_committed").await;
+        (found[&0].1 == 4).then_some(()).ok_or_else(String::new)
+    })
+    .await;
+    case.paste("recover").await;
+    case.fails("source and destination differ at offset").await;
+    case.mirrors_again().await;
+}
+
+#[tokio::test]
+async fn recreate_is_switched_on_and_its_obstacle_is_removed() {
+    let extra = "[mirror.fill]\nprefix_limit = 3\n[mirror.policy]\non_divergence = \"fail\"";
+    let mut case = Case::healthy(shared_pair().await, extra).await;
+    trim(case.destination, &case.topic, 6).await;
+    case.fails("set on_divergence = \"recreate\"").await;
+    case.set("\"fail\"", "\"recreate\"").await;
+    case.mirrors().await;
+
+    trim(case.source, &case.topic, 4).await;
+    trim(case.destination, &case.topic, 6).await;
+    case.fails("is to be deleted and mirrored again").await;
+    case.fails("which cannot be done").await;
+    case.set("prefix_limit = 3", "prefix_limit = 4").await;
+    case.recovers().await;
+}
+
+#[tokio::test]
+async fn a_deletion_that_only_the_old_source_has_is_not_taken_for_compaction() {
+    let (old, new) = shared_pair().await;
+    let topic = filled(old, &[("cleanup.policy", "compact")]).await;
+    let mut forth = Case::start((old, new), &topic, "");
+    forth.mirrors().await;
+    stop_and_time(&mut forth.daemon, &topic, 1).await;
+    let deletion = TestRecord {
+        value: None,
+        ..TestRecord::new("new", "")
+    };
+    produce(old, &topic, 0, &[deletion]).await;
+    let mut back = Case::start((new, old), &topic, "");
+    back.fails("source and destination differ at offset 11")
+        .await;
+    back.mirrors_again().await;
+}
+
+// ---- records are missing at the source
+
+async fn gap() -> Case {
+    let mut case = Case::healthy(shared_pair().await, FAIL_AT_GAPS).await;
+    end(&mut case.daemon).await;
+    produce(case.source, &case.topic, 0, &records(2, 10)).await;
+    trim(case.source, &case.topic, 15).await;
+    case.daemon.start_again();
+    case.fails("the source removed offsets").await;
+    case
+}
+
+#[tokio::test]
+async fn a_gap_is_filled() {
+    let mut case = gap().await;
+    case.set("\"fail\"", "\"fill\"").await;
+    case.recovers().await;
+}
+
+#[tokio::test]
+async fn a_topic_with_a_gap_is_mirrored_again() {
+    gap().await.mirrors_again().await;
+}
+
+async fn missed_deletions() -> Case {
+    let pair @ (source, _) = shared_pair().await;
+    let topic = unique("remedy");
+    source
+        .create_topic(&topic, 1, 1, &[("cleanup.policy", "compact")])
+        .await;
+    let old = |key| TestRecord {
+        timestamp: Some(1_700_000_000_000),
+        ..TestRecord::new(key, "value")
+    };
+    produce(source, &topic, 0, &[old("a")]).await;
+    let mut case = Case::start(pair, &topic, FAIL_AT_GAPS);
+    wait_mirrored(&mut case.daemon, &topic, 0).await;
+    end(&mut case.daemon).await;
+    produce(source, &topic, 0, &[old("b")]).await;
+    case.daemon.start_again();
+    case.fails("some may have been missed").await;
+    case
+}
+
+#[tokio::test]
+async fn missed_deletions_are_accepted() {
+    let mut case = missed_deletions().await;
+    case.set("\"fail\"", "\"fill\"").await;
+    case.recovers().await;
+}
+
+#[tokio::test]
+async fn a_topic_with_missed_deletions_is_mirrored_again() {
+    missed_deletions().await.mirrors_again().await;
+}
+
+#[tokio::test]
+async fn the_prefix_limit_is_raised() {
+    let pair @ (source, _) = shared_pair().await;
+    let topic = filled(source, &[]).await;
+    trim(source, &topic, 4).await;
+    let mut case = Case::start(pair, &topic, "[mirror.fill]\nprefix_limit = 3");
+    case.fails("mirror.fill.prefix_limit allows").await;
+    case.set("prefix_limit = 3", "prefix_limit = 4").await;
+    case.recovers().await;
+}
+
+// ---- a right or a setting is missing
+
+#[tokio::test]
+async fn rights_at_the_destination_are_granted_one_by_one() {
+    // Kafka's numbers.
+    const READ: i8 = 3;
+    const CREATE: i8 = 5;
+    const ALTER: i8 = 7;
+    const CLUSTER_ACTION: i8 = 9;
+    const DESCRIBE_CONFIGS: i8 = 10;
+    const ALTER_CONFIGS: i8 = 11;
+    let turn = guarded_pair().await;
+    let pair @ (source, destination) = (turn.source, turn.destination);
+    let topic = filled(source, &[]).await;
+    let grant = async |resource, operation| {
+        let allowed = rule(resource, "mirror", "*", operation, ALLOW);
+        acls::create(destination, &[allowed]).await;
+    };
+    let of_topic = (TOPIC, &*topic, LITERAL);
+    for kind in [TOPIC, GROUP] {
+        grant((kind, "__mirror_state", PREFIXED), ALL).await;
+    }
+    for operation in [READ, acls::WRITE, DESCRIBE_CONFIGS] {
+        grant(of_topic, operation).await;
+    }
+    let directory = tempfile::tempdir().unwrap();
+    let file = secret_file(directory.path(), PASSWORD);
+    let login = format!(
+        "[destination.security]\nprotocol = \"SASL_PLAINTEXT\"\nsasl_mechanism = \"PLAIN\"\nusername = \"mirror\"\npassword_file = {file:?}"
+    );
+    let mut case = Case::start(pair, &topic, &login);
+    case.fails("CreateTopics").await;
+    case.fails("--operation Create ").await;
+    grant(of_topic, CREATE).await;
+    case.fails("AlterConfigs").await;
+    grant(of_topic, ALTER_CONFIGS).await;
+    case.mirrors().await;
+
+    let options = ProducerOptions::default().transactional(&topic);
+    let producer = Producer::new(&source.bootstrap(), &options).await;
+    producer.begin().await;
+    producer.produce(&topic, 0, &records(2, 3)).await;
+    producer.commit().await;
+    case.fails("needs a control batch").await;
+    grant((CLUSTER, "kafka-cluster", LITERAL), CLUSTER_ACTION).await;
+    case.mirrors().await;
+
+    grow(source, &topic, 2).await;
+    case.fails("CreatePartitions").await;
+    let shown = done(&mut case.daemon, &["describe", "--mirror", "test"]).await;
+    for words in ["1 MIRRORING", "1 FAILED", "unknown"] {
+        assert!(shown.contains(words), "{words} in {shown}");
+    }
+    restart(&mut case.daemon).await;
+    case.fails("CreatePartitions").await;
+    case.fails("--operation Alter ").await;
+    grant(of_topic, ALTER).await;
+    wait_mirrored(&mut case.daemon, &topic, 1).await;
+    case.mirrors().await;
+}
+
+#[tokio::test]
+async fn the_size_limit_of_the_copy_is_raised() {
+    let pair @ (source, destination) = shared_pair().await;
+    let topic = filled(source, &[("max.message.bytes", "3000000")]).await;
+    let large = TestRecord::new("large", &"x".repeat(2_000_000));
+    produce(source, &topic, 0, &[large]).await;
+    // The copy gets the limit that the source has now.
+    let of_topic = ConfigOf::Topic(topic.clone());
+    let limit = |bytes| [("max.message.bytes", Some(bytes))];
+    source.alter_config(&of_topic, &limit("100000")).await;
+    let mut case = Case::start(pair, &topic, "");
+    case.fails("max.message.bytes is").await;
+    destination.ask_config(&of_topic, &limit("3000000")).await;
+    case.mirrors().await;
+}
+
+#[tokio::test]
+async fn a_program_that_changes_configs_back_is_stopped() {
+    const DESCRIBE_CONFIGS: i16 = 32;
+    let turn = proxied_pair().await;
+    let topic = filled(turn.source, &[]).await;
+    // The other program is always faster than the next look.
+    let name = topic.clone();
+    let changed_back = on_answer(move |answer: &mut DescribeConfigsResponse| {
+        let results = answer.results.iter_mut();
+        let of_topic = results.filter(|result| *result.resource_name == *name);
+        for config in of_topic.flat_map(|result| &mut result.configs) {
+            if &*config.name == "retention.ms" {
+                config.value = Some("604800000".into());
+            }
+        }
+    });
+    let proxy = turn.destination.proxy();
+    proxy.add(Rule::on(
+        DESCRIBE_CONFIGS,
+        Action::ReplaceAnswer(changed_back),
+    ));
+    let mut case = Case::start((turn.source, turn.destination), &topic, "");
+    case.fails("are not in force after").await;
+    proxy.clear();
+    case.mirrors().await;
+}
+
+// ---- the log of the source cannot be read
+
+/// A mirror whose source answers with a changed batch at offset 10, and has used up its attempts.
+async fn damaged(turn: &Turn, change: fn(&mut [u8])) -> Case {
+    let mut case = Case::healthy((turn.source, turn.destination), "max_attempts = 2").await;
+    let changed = on_records_with(b"damaged".to_vec(), u64::MAX, move |answer| {
+        let mut batch = answer.records.take().unwrap().to_vec();
+        if batch.starts_with(&10_i64.to_be_bytes()) {
+            change(&mut batch);
+        }
+        answer.records = Some(batch.into());
+    });
+    let rule = Rule::on(FETCH, Action::ReplaceAnswer(changed));
+    turn.source.proxy().add_and_meet(rule).await;
+    produce(
+        turn.source,
+        &case.topic,
+        0,
+        &[TestRecord::new("k", "damaged")],
+    )
+    .await;
+    case.fails("waits for truemirror recover").await;
+    case
+}
+
+// Places in a batch.
+const MAGIC: usize = 16;
+const CRC: usize = 17;
+const ATTRIBUTES: usize = 21;
+
+#[tokio::test]
+async fn a_source_with_damaged_bytes_is_repaired() {
+    let turn = proxied_pair().await;
+    let mut case = damaged(&turn, |batch| batch[CRC] ^= 1).await;
+    case.fails("there is no whole batch").await;
+    turn.source.proxy().clear();
+    case.recovers().await;
+}
+
+#[tokio::test]
+async fn a_source_with_an_unknown_codec_is_repaired() {
+    let turn = proxied_pair().await;
+    let mut case = damaged(&turn, |batch| {
+        batch[ATTRIBUTES + 1] |= 7;
+        let crc = crc32c::crc32c(&batch[ATTRIBUTES..]);
+        batch[CRC..ATTRIBUTES].copy_from_slice(&crc.to_be_bytes());
+    })
+    .await;
+    case.fails("names the unknown codec").await;
+    case.fails("is the source log damaged").await;
+    turn.source.proxy().clear();
+    case.recovers().await;
+}
+
+#[tokio::test]
+async fn records_of_an_old_format_expire() {
+    let turn = proxied_pair().await;
+    let mut case = damaged(&turn, |batch| batch[MAGIC] = 1).await;
+    case.fails("mirrors format 2").await;
+    trim(turn.source, &case.topic, 11).await;
+    case.recovers().await;
+}
+
+#[tokio::test]
+async fn the_memory_limit_is_raised() {
+    let pair @ (source, _) = shared_pair().await;
+    let topic = filled(source, &[("message.timestamp.type", "LogAppendTime")]).await;
+    let options = ProducerOptions::default().codec("zstd");
+    let producer = Producer::new(&source.bootstrap(), &options).await;
+    let large = TestRecord::new("large", &"x".repeat(2_500_000));
+    producer.produce(&topic, 0, &[large]).await;
+    let extra = "[mirror.fetch]\nmax_bytes = \"1MiB\"\n[limits]\nmemory = \"2MiB\"";
+    let mut case = Case::start(pair, &topic, extra);
+    case.fails("must encode a batch again").await;
+    case.fails("restart the process").await;
+    reconfigure(&case.daemon, "2MiB", "8MiB");
+    restart(&mut case.daemon).await;
+    case.mirrors().await;
+}
+
+// ---- the topic or the cluster is another one
+
+#[tokio::test]
+async fn a_deleted_source_topic_returns_and_is_mirrored_again() {
+    let mut case = Case::healthy(shared_pair().await, "").await;
+    case.source.delete_topic(&case.topic).await;
+    case.fails("the source topic was deleted").await;
+    case.source.create_topic(&case.topic, 1, 1, &[]).await;
+    case.mirrors_again_at_once().await;
+}
+
+/// Replaces the topic between two looks of the process: a longer absence has another reason.
+async fn replace_topic(case: &Case, cluster: &KafkaCluster) {
+    let pid = case.daemon.pid().unwrap();
+    signal(pid, "STOP");
+    cluster.delete_topic(&case.topic).await;
+    cluster.create_topic(&case.topic, 1, 1, &[]).await;
+    produce(cluster, &case.topic, 0, &records(2, 3)).await;
+    signal(pid, "CONT");
+}
+
+#[tokio::test]
+async fn a_new_source_topic_is_mirrored_again() {
+    let mut case = Case::healthy(shared_pair().await, "").await;
+    replace_topic(&case, case.source).await;
+    case.fails("deleted and created again on the source").await;
+    case.mirrors_again_at_once().await;
+}
+
+#[tokio::test]
+async fn a_new_destination_topic_is_mirrored_again() {
+    let mut case = Case::healthy(shared_pair().await, "").await;
+    replace_topic(&case, case.destination).await;
+    case.fails("deleted and created again on the destination")
+        .await;
+    case.mirrors_again_at_once().await;
+}
+
+async fn wider_destination() -> Case {
+    let pair @ (source, destination) = shared_pair().await;
+    let topic = filled(source, &[]).await;
+    grow(source, &topic, 3).await;
+    destination.create_topic(&topic, 5, 1, &[]).await;
+    let mut case = Case::start(pair, &topic, "");
+    case.fails("has 5 partitions, the source's has 3").await;
+    case
+}
+
+#[tokio::test]
+async fn a_wider_destination_topic_is_deleted() {
+    let mut case = wider_destination().await;
+    case.destination.delete_topic(&case.topic).await;
+    case.mirrors().await;
+}
+
+#[tokio::test]
+async fn the_source_topic_gets_more_partitions() {
+    let mut case = wider_destination().await;
+    grow(case.source, &case.topic, 5).await;
+    case.mirrors().await;
+}
+
+#[tokio::test]
+async fn another_source_cluster_is_confirmed() {
+    let turn = proxied_pair().await;
+    let (other, destination) = shared_pair().await;
+    let mut case = Case::healthy((turn.source, destination), "").await;
+    other.create_topic(&case.topic, 1, 1, &[]).await;
+    case.set(&turn.source.bootstrap(), &other.bootstrap()).await;
+    case.source = other;
+    case.fails("the source is cluster").await;
+    let confirmed = format!("[mirror.source]\ncluster_id = \"{}\"", other.cluster_id());
+    case.set("[mirror.source]", &confirmed).await;
+    // The new cluster has other records.
+    case.mirrors_again_at_once().await;
+}
+
+#[tokio::test]
+async fn a_loop_ends_with_a_stop_of_the_other_direction() {
+    let mut forth = Case::healthy(shared_pair().await, "").await;
+    let mut back = Case::start((forth.destination, forth.source), &forth.topic, "");
+    back.fails("mirror loop").await;
+    let stop = ["stop", "--mirror", "test", "--all", "--yes"];
+    done(&mut forth.daemon, &stop).await;
+    back.mirrors().await;
+}
+
+#[tokio::test]
+async fn a_topic_is_excluded_from_another_mirror_and_started_here() {
+    let pair @ (source, destination) = shared_pair().await;
+    let topic = filled(source, &[]).await;
+    let text = config(&source.bootstrap(), &destination.bootstrap(), &[&topic], "");
+    let text = text.replace("\"test\"", "\"zest\"");
+    let text = text.replace("[mirror.topics]", "[mirror.topics]\nexclude = []");
+    let mut case = Case::configured(pair, &topic, &text);
+    wait_mirrored(&mut case.daemon, &topic, 0).await;
+    let second = another_mirror("test", &source.bootstrap(), &[&topic]);
+    case.set("[[mirror]]", &format!("{second}\n[[mirror]]"))
+        .await;
+    case.fails("mirrors this topic; exclude it").await;
+    case.set("exclude = []", &format!("exclude = [{topic:?}]"))
+        .await;
+    case.fails("has stopped this topic").await;
+    case.paste("start").await;
+    // The stop wrote a control record at the offset of this record.
+    produce(source, &topic, 0, &records(2, 1)).await;
+    case.fails("source and destination differ").await;
+    case.mirrors_again().await;
+}

@@ -1,0 +1,149 @@
+//! What operators are told to do, and the words on which they move clients: that it leads to where it says. Must not hold what becomes of
+//! records.
+
+mod case;
+mod long;
+
+use std::path::Path;
+
+use crate::support::checker::{CheckOptions, assert_equal};
+use crate::support::daemon::{Daemon, config};
+use crate::support::kafka::{shared_pair, unique};
+use crate::support::operate::{check, delete_when_restored, done};
+use crate::support::pairs::proxied_pair;
+use crate::support::poll_until;
+use crate::support::producer::records;
+use crate::support::proxy::Mode;
+use crate::support::status::{partition, wait_failed, wait_mirrored};
+use crate::support::steps::{arrives, end, end_of, produce, start, wait_in};
+
+/// Reasons that tests of other subjects follow: the words, the file, and the beginning of the test's name.
+#[rustfmt::skip]
+const FOLLOWED_ELSEWHERE: [(&str, &str, &str); 10] = [
+    ("changed by another writer", "states/commands", "a_failure_and_its_reason_survive"),
+    ("the destination topic was deleted", "states/commands", "a_failure_and_its_reason_survive"),
+    ("is not equal to the source at offset", "verification/background", "a_copied_record_that_is_another"),
+    ("being deleted and created anew", "failback/recreate", "a_foreign_record_goes_with_its_topic"),
+    ("waits at an obstacle", "failback/removal", "nothing_is_deleted_before"),
+    ("are to be removed", "failback/takeover/mod", "a_transaction_goes_as_a_whole"),
+    ("removes records that only the destination topic has", "failback/takeover/long/mod", "the_way_back_after"),
+    ("the source refuses Fetch", "security/connections", "a_missing_right_stops"),
+    ("DescribeConfigs", "security/connections", "a_missing_right_stops"),
+    ("the destination refuses the batch", "records/batches", "records_without_keys_from_before"),
+];
+
+#[test]
+fn every_reason_of_the_manual_has_a_test() {
+    let root = Path::new(env!("CARGO_MANIFEST_DIR"));
+    let read = |name: &str| std::fs::read_to_string(root.join(name)).unwrap();
+    let manual = read("docs/failures.md");
+    let tests = read("tests/with_brokers/states/remedies/long.rs");
+    let (_, tables) = manual.split_once("\n## Reasons").unwrap();
+    let cells = tables.lines().filter_map(|line| line.split('|').nth(1));
+    for reason in cells.flat_map(|cell| cell.split('`').skip(1).step_by(2)) {
+        let is_followed = match FOLLOWED_ELSEWHERE.iter().find(|row| row.0 == reason) {
+            Some((_, file, test)) => {
+                read(&format!("tests/with_brokers/{file}.rs")).contains(&format!("fn {test}"))
+            }
+            None => tests.contains(&format!("\"{reason}")),
+        };
+        assert!(is_followed, "no test follows the remedy of {reason:?}");
+    }
+}
+
+#[tokio::test]
+async fn a_topic_that_is_deleted_and_recovered_at_once_is_mirrored_again() {
+    let (source, destination) = shared_pair().await;
+    let topic = unique("recovered-at-once");
+    for cluster in [source, destination] {
+        cluster.create_topic(&topic, 1, 1, &[]).await;
+    }
+    produce(source, &topic, 0, &records(1, 5)).await;
+    produce(destination, &topic, 0, &records(2, 5)).await;
+    let mut daemon = start(source, destination, &[&topic]);
+    let command = format!("truemirror recover --mirror test --topics {topic}");
+    let words = ["do not delete the destination topic by hand", &command];
+    wait_failed(&mut daemon, &topic, 0, &words).await;
+    destination.delete_topic(&topic).await;
+    let arguments: Vec<&str> = command.split(' ').skip(1).collect();
+    done(&mut daemon, &arguments).await;
+    wait_mirrored(&mut daemon, &topic, 0).await;
+    arrives(source, destination, &[&topic]).await;
+}
+
+#[tokio::test]
+async fn a_deleted_mirror_begins_anew_and_leaves_stopped_topics_to_their_owner() {
+    let (source, destination) = shared_pair().await;
+    let topic = unique("deleted-and-started");
+    source.create_topic(&topic, 1, 1, &[]).await;
+    produce(source, &topic, 0, &records(1, 5)).await;
+    let policy = "[mirror.policy]\non_divergence = \"recreate\"\n";
+    let (from, to) = (source.bootstrap(), destination.bootstrap());
+    let mut daemon = Daemon::start(&config(&from, &to, &[&topic], policy));
+    wait_mirrored(&mut daemon, &topic, 0).await;
+    done(&mut daemon, &["stop", "--mirror", "test", "--all", "--yes"]).await;
+    wait_in(&mut daemon, &topic, 0, "STOPPED").await;
+    delete_when_restored(&mut daemon).await;
+    daemon.kill();
+    // An application writes to the topic, which is its own by now.
+    let end = end_of(destination, &topic).await;
+    produce(destination, &topic, 0, &records(2, 7)).await;
+    daemon.start_again();
+    let start = ["start", "--mirror", "test", "--topics", &topic];
+    let words = format!("truemirror {}", start.join(" "));
+    daemon
+        .wait_until("the topic is left alone", |status| {
+            let errors = &status["mirrors"][0]["topic_errors"];
+            errors.to_string().contains(&words)
+        })
+        .await;
+    assert_eq!(end_of(destination, &topic).await, end + 7);
+    done(&mut daemon, &start).await;
+    wait_mirrored(&mut daemon, &topic, 0).await;
+    assert_equal(&from, &to, &[&topic], &CheckOptions::default()).await;
+}
+
+#[tokio::test]
+async fn what_a_silent_source_holds_is_not_known_and_a_silent_destination_holds_up_no_stop() {
+    let turn = proxied_pair().await;
+    let (source, destination) = (turn.source, turn.destination);
+    let topic = unique("silent");
+    source.create_topic(&topic, 1, 1, &[]).await;
+    produce(source, &topic, 0, &records(1, 5)).await;
+    let mut daemon = start(source, destination, &[&topic]);
+    wait_mirrored(&mut daemon, &topic, 0).await;
+    let mut until = async |words: &str| {
+        poll_until(words, async || {
+            let shown = done(&mut daemon, &["describe", "--mirror", "test"]).await;
+            shown.contains(words).then_some(()).ok_or(shown)
+        })
+        .await;
+    };
+    until("1 MIRRORING; lag 0 records").await;
+    source.proxy().set_mode_of_all(Mode::Mute);
+    produce(source, &topic, 0, &records(2, 50)).await;
+    until("1 MIRRORING; lag unknown").await;
+
+    destination.proxy().set_mode_of_all(Mode::Mute);
+    source.proxy().set_mode_of_all(Mode::Pass);
+    source.proxy().cut_connections(None);
+    let behind = |status: &serde_json::Value| {
+        partition(status, &topic, 0).is_some_and(|one| one["lag_records"] == 50)
+    };
+    daemon.wait_until("records are on their way", behind).await;
+    // A process that takes too long for it does not end well.
+    end(&mut daemon).await;
+    destination.proxy().set_mode_of_all(Mode::Pass);
+}
+
+#[tokio::test]
+async fn check_says_that_a_schema_registry_does_not_start_on_a_copy() {
+    let (source, destination) = shared_pair().await;
+    let topic = case::filled(source, &[("cleanup.policy", "compact")]).await;
+    let file = tempfile::NamedTempFile::new().unwrap();
+    let text = config(&source.bootstrap(), &destination.bootstrap(), &[&topic], "");
+    std::fs::write(file.path(), text).unwrap();
+    let (_, printed) = check(file.path(), &["--json"]).await;
+    let words = format!("schema registries and Kafka Connect do not start on them: {topic}");
+    assert!(printed.contains(&words), "{printed}");
+}

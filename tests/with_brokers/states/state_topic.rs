@@ -1,0 +1,118 @@
+//! A state topic that has lost its beginning, has transactions of other programs, or cannot be read or written.
+
+use tokio::time::Instant;
+use truemirror::domain::state::DesiredState;
+use truemirror::domain::state_log::{StateKey, StateValue, TopicValue};
+
+use crate::states::fixtures::{make_state_topic, state_record};
+use crate::support::daemon::{Daemon, config, state_topic};
+use crate::support::kafka::{ConfigOf, shared_pair, unique};
+use crate::support::operate::{done, operate};
+use crate::support::pairs::proxied_pair;
+use crate::support::poll_until;
+use crate::support::producer::{Producer, ProducerOptions, records};
+use crate::support::proxy::{Action, Rule};
+use crate::support::raw::{FETCH, on_fetch_answer};
+use crate::support::status::{is_in, wait_mirrored};
+use crate::support::steps::{produce, start, trim, wait_in};
+
+#[tokio::test]
+async fn a_state_topic_is_read_from_where_it_begins_and_without_what_was_aborted() {
+    let (source, destination) = shared_pair().await;
+    let topic = unique("trimmed-state");
+    source.create_topic(&topic, 1, 1, &[]).await;
+    produce(source, &topic, 0, &records(1, 3)).await;
+    let state = state_topic(&[&topic]);
+    make_state_topic(destination, &state, 1, &[]).await;
+    let of = ConfigOf::Topic(state.clone());
+    // Nothing can be removed from a topic that is compacted only.
+    let policy = |value| [("cleanup.policy", Some(value))];
+    destination.alter_config(&of, &policy("delete")).await;
+    let paused = |epoch| {
+        let value = TopicValue {
+            desired: DesiredState::Paused,
+            state_epoch: epoch,
+            ..TopicValue::default()
+        };
+        let key = StateKey::Topic {
+            mirror: "test".into(),
+            topic: topic.as_str().into(),
+        };
+        state_record(key, Some(StateValue::Topic(value)))
+    };
+    produce(destination, &state, 0, &[paused(1), paused(2)]).await;
+    trim(destination, &state, 2).await;
+    destination.alter_config(&of, &policy("compact")).await;
+    let options = ProducerOptions::default().transactional(&state);
+    let producer = Producer::new(&destination.direct_bootstrap(), &options).await;
+    producer.begin().await;
+    producer.produce(&state, 0, &[paused(3)]).await;
+    producer.abort().await;
+
+    let text = config(&source.bootstrap(), &destination.bootstrap(), &[&topic], "");
+    let mut daemon = Daemon::start(&text.replace("partitions = 4", "partitions = 1"));
+    wait_mirrored(&mut daemon, &topic, 0).await;
+    assert_eq!(daemon.get("/readyz").await.unwrap().0, 200);
+}
+
+#[tokio::test]
+async fn a_refused_fetch_of_the_state_topic_is_repeated_after_a_pause() {
+    const TOPIC_AUTHORIZATION_FAILED: i16 = 29;
+    let turn = proxied_pair().await;
+    let topic = unique("refused-state");
+    // The source's state topic has a single reader. With a record in it, the broker answers at once.
+    let state = state_topic(&[&topic]);
+    make_state_topic(turn.source, &state, 1, &[]).await;
+    produce(turn.source, &state, 0, &records(1, 1)).await;
+    let refuse = on_fetch_answer(|answer| {
+        for partition in answer
+            .responses
+            .iter_mut()
+            .flat_map(|topic| &mut topic.partitions)
+        {
+            partition.error_code = TOPIC_AUTHORIZATION_FAILED;
+        }
+    });
+    let proxy = turn.source.proxy();
+    proxy.add(Rule::on(FETCH, Action::ReplaceAnswer(refuse)));
+    proxy.reset_counts();
+    let begun = Instant::now();
+    let _daemon = start(turn.source, turn.destination, &[&topic]);
+    let fetches = poll_until("ten fetches", async || {
+        let fetches = proxy.requests(FETCH);
+        (fetches >= 10).then_some(fetches).ok_or_else(String::new)
+    })
+    .await;
+    // A slow machine only lowers the count.
+    let most = 1 + begun.elapsed().as_millis() as u64 / 200;
+    assert!(fetches <= most, "{fetches} fetches, at most {most}");
+}
+
+#[tokio::test]
+async fn an_order_is_neither_confirmed_nor_followed_before_its_record_is_written() {
+    let (source, destination) = shared_pair().await;
+    let topic = unique("unwritable-state");
+    source.create_topic(&topic, 1, 1, &[]).await;
+    let mut daemon = start(source, destination, &[&topic]);
+    wait_mirrored(&mut daemon, &topic, 0).await;
+    let state = ConfigOf::Topic(state_topic(&[&topic]));
+    let limit = |bytes| [("max.message.bytes", bytes)];
+    // A broker shows a config before its logs have it. When it shows the second change, it has applied the first.
+    for bytes in ["2", "1"] {
+        destination.alter_config(&state, &limit(Some(bytes))).await;
+    }
+    let pause = ["pause", "--mirror", "test", "--topics", &topic];
+    poll_until("the broker refuses the record", async || {
+        let output = operate(&mut daemon, &[&pause[..], &["--timeout", "2s"]].concat()).await;
+        assert_eq!(output.status.code(), Some(1), "{output:?}");
+        let mut refusals = daemon.log_lines_with(&["the outcome of a state change is unknown"]);
+        refusals.pop().ok_or_else(|| format!("{output:?}"))
+    })
+    .await;
+    let status = daemon.status().await.unwrap();
+    assert!(is_in(&status, &topic, 0, "MIRRORING"), "{status:#}");
+
+    destination.alter_config(&state, &limit(None)).await;
+    done(&mut daemon, &pause).await;
+    wait_in(&mut daemon, &topic, 0, "PAUSED").await;
+}

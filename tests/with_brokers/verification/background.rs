@@ -1,0 +1,83 @@
+//! Copies that are compared with their source while they are mirrored. Must not compare anything itself but the end.
+
+use crate::support::daemon::{Daemon, config, verified};
+use crate::support::kafka::unique;
+use crate::support::operate::done;
+use crate::support::pairs::proxied_pair;
+use crate::support::poll_until;
+use crate::support::producer::{TestRecord, records};
+use crate::support::proxy::{Action, Rule};
+use crate::support::raw::{FETCH, on_records_with, position};
+use crate::support::status::{partition, wait_failed, wait_mirrored};
+use crate::support::steps::{arrives, end, produce};
+
+/// Changes a letter of a record, and the checksum of its batch.
+fn alter(mut batches: &mut [u8], text: &[u8]) {
+    // Batches in front of it go by.
+    let mut at = position(batches, text).unwrap();
+    let end_of = |batch: &[u8]| 12 + u32::from_be_bytes(batch[8..12].try_into().unwrap()) as usize;
+    while at >= end_of(batches) {
+        let length = end_of(batches);
+        at -= length;
+        batches = &mut batches[length..];
+    }
+    let batch = batches;
+    batch[at] ^= 1;
+    let crc = crc32c::crc32c(&batch[21..end_of(batch)]);
+    batch[17..21].copy_from_slice(&crc.to_be_bytes());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_copied_record_that_is_another_than_the_sources_is_found() {
+    let turn = proxied_pair().await;
+    let (source, destination) = (turn.source, turn.destination);
+    let topic = unique("verified");
+    source.create_topic(&topic, 1, 1, &[]).await;
+    produce(source, &topic, 0, &records(1, 2_500)).await;
+    let (from, to) = (source.bootstrap(), destination.bootstrap());
+    let mut daemon = Daemon::start(&verified(&config(&from, &to, &[&topic], "")));
+    daemon
+        .wait_until("all is compared", |status| {
+            partition(status, &topic, 0).is_some_and(|found| found["verified_offset"] == 2_500)
+        })
+        .await;
+    let labels = [("topic", &*topic)];
+    daemon
+        .wait_metric("truemirror_verified_offset", &labels, 2_500.0)
+        .await;
+
+    // While it is copied the source shows another record than it has.
+    end(&mut daemon).await;
+    let text = b"as it was written";
+    let altered = on_records_with(text.to_vec(), u64::MAX, move |answer| {
+        let mut batch = answer.records.take().unwrap().to_vec();
+        alter(&mut batch, text);
+        answer.records = Some(batch.into());
+    });
+    source
+        .proxy()
+        .add(Rule::on(FETCH, Action::ReplaceAnswer(altered)));
+    let record = TestRecord::new("key", "as it was written");
+    produce(source, &topic, 0, &[record]).await;
+    daemon.start_again();
+    wait_mirrored(&mut daemon, &topic, 0).await;
+    source.proxy().clear();
+    let words = ["not equal to the source at offset 2500", "value", "recover"];
+    let why = wait_failed(&mut daemon, &topic, 0, &words).await;
+
+    // Nothing has changed: it is found again.
+    let recover = ["recover", "--mirror", "test", "--topics", &topic];
+    done(&mut daemon, &recover).await;
+    assert_eq!(wait_failed(&mut daemon, &topic, 0, &words,).await, why);
+    // The status may still show the first failure. A deletion before the second one would count as recovered.
+    poll_until("the second failure", async || {
+        let failures = daemon.log_lines_with(&["partition FAILED"]).len();
+        (failures > 1).then_some(()).ok_or_else(String::new)
+    })
+    .await;
+    destination.delete_topic(&topic).await;
+    wait_failed(&mut daemon, &topic, 0, &["was deleted"]).await;
+    done(&mut daemon, &recover).await;
+    wait_mirrored(&mut daemon, &topic, 0).await;
+    arrives(source, destination, &[&topic]).await;
+}

@@ -1,0 +1,4 @@
+//! Comparisons of a copy with its source.
+
+mod background;
+mod command;

@@ -1,0 +1,5 @@
+//! The Kafka client against fake brokers.
+
+mod membership;
+mod reader;
+mod requests;

@@ -1,0 +1,6 @@
+//! The command line and the configuration file.
+
+mod config_file;
+mod operator;
+mod run;
+mod user;

@@ -1,0 +1,842 @@
+//! Who may talk to the listener, and what to whom is allowed: logins by another implementation, certificates, roles, and everything
+//! that can come before a login. Must not need a broker, nor the daemon.
+
+use std::net::SocketAddr;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use bytes::Buf;
+use proptest::prelude::*;
+use proptest::strategy::ValueTree as _;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::{TcpListener, TcpStream};
+use tokio::task::JoinSet;
+use tokio::time::timeout;
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
+use truemirror::config::{
+    ClientTls, Identity as Ours, Limits, Login, Oauth, OauthClient, Sasl, SecretSource, Security,
+    ServerTls, TokenOrigin,
+};
+use truemirror::kafka::connect::{Address, ConnectError};
+use truemirror::kafka::connection::Connection;
+use truemirror::kafka::dial::Secured;
+use truemirror::kafka::peer::connect;
+use truemirror::metrics::Metrics;
+use truemirror::security::{TlsServer, Users};
+use truemirror::server::{ListenerOptions, ListenerSecurity, Service, serve};
+use truemirror::wire::api::api_versions::{ApiVersion, ApiVersionsRequest, ApiVersionsResponse};
+use truemirror::wire::api::sasl::{
+    AuthBytes, SaslAuthenticateRequest, SaslAuthenticateResponse, SaslHandshakeRequest,
+    SaslHandshakeResponse,
+};
+use truemirror::wire::bounded::Reader;
+use truemirror::wire::error_code::ErrorCode;
+use truemirror::wire::frame::{RequestFrame, RequestHeader, encode_response};
+use truemirror::wire::mirror_rpc::*;
+use truemirror::wire::sasl::{Iterations, SALT_BYTES, ScramCredential, ScramHash};
+use truemirror::wire::schema::Request;
+
+use crate::support::HANG;
+use crate::support::process::{in_own_process, resident_bytes};
+use crate::support::security::{Authority, PASSWORD, TokenEndpoint, secret_file};
+
+/// A deadline that no test reaches, so it cannot cause the result.
+const NEVER: Duration = Duration::from_secs(3600);
+
+/// Answers reads and writes, and counts them.
+#[derive(Clone, Debug, Default)]
+struct Counting {
+    written: Arc<Mutex<usize>>,
+}
+
+macro_rules! empty_answers {
+    ($($method:ident $request:ident $response:ident,)+) => {
+        $(
+            async fn $method(&self, _: $request) -> $response {
+                $response::default()
+            }
+        )+
+    };
+}
+
+impl Service for Counting {
+    async fn write_mirror_states(&self, _: WriteMirrorStatesRequest) -> WriteMirrorStatesResponse {
+        *self.written.lock().unwrap() += 1;
+        WriteMirrorStatesResponse::default()
+    }
+
+    empty_answers! {
+        start_mirror_topics StartMirrorTopicsRequest StartMirrorTopicsResponse,
+        stop_mirror_topics StopMirrorTopicsRequest StopMirrorTopicsResponse,
+        list_cluster_mirrors ListClusterMirrorsRequest ListClusterMirrorsResponse,
+        describe_cluster_mirrors DescribeClusterMirrorsRequest DescribeClusterMirrorsResponse,
+        read_mirror_states ReadMirrorStatesRequest ReadMirrorStatesResponse,
+        pause_mirror_topics PauseMirrorTopicsRequest PauseMirrorTopicsResponse,
+        resume_mirror_topics ResumeMirrorTopicsRequest ResumeMirrorTopicsResponse,
+        delete_cluster_mirror DeleteClusterMirrorRequest DeleteClusterMirrorResponse,
+        recover_mirror_topics RecoverMirrorTopicsRequest RecoverMirrorTopicsResponse,
+    }
+}
+
+/// A listener with users: alice (operator), olga (observer), peter (peer), all with [`PASSWORD`], and whoever shows a certificate
+/// named `sidecar-1` (peer).
+struct Listening {
+    address: SocketAddr,
+    authority: Authority,
+    service: Counting,
+    metrics: Metrics,
+    tasks: TaskTracker,
+    _serving: JoinSet<()>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Tls {
+    No,
+    Server,
+    Both,
+}
+
+fn users_file(authority: &Authority) -> PathBuf {
+    let credential = ScramCredential::derive(
+        ScramHash::Sha512,
+        PASSWORD,
+        [3; SALT_BYTES],
+        Iterations::new(4_096).unwrap(),
+    )
+    .unwrap();
+    let user = |name: &str, role: &str| {
+        format!("[{name}]\nroles = [\"{role}\"]\ncredential = \"{credential}\"\n")
+    };
+    let text = user("alice", "operator")
+        + &user("olga", "observer")
+        + &user("peter", "peer")
+        + "[sidecar-1]\nroles = [\"peer\"]\n";
+    let path = authority.directory().join("users.toml");
+    std::fs::write(&path, text).unwrap();
+    path
+}
+
+impl Listening {
+    async fn start(tls: Tls, options: ListenerOptions) -> Self {
+        let authority = Authority::new("authority");
+        let server = authority.issue("listener", &["127.0.0.1"]);
+        Self::start_as(&server, authority, tls, options).await
+    }
+
+    async fn start_as(
+        server: &crate::support::security::Identity,
+        authority: Authority,
+        tls: Tls,
+        options: ListenerOptions,
+    ) -> Self {
+        let tls = (tls != Tls::No).then(|| {
+            let config = ServerTls {
+                identity: Ours {
+                    cert_file: server.cert_file.clone(),
+                    key_file: server.key_file.clone(),
+                    key_password: None,
+                },
+                client_ca_file: (tls == Tls::Both).then(|| authority.ca_file()),
+            };
+            TlsServer::new("listener", &config, Arc::new(|_| {})).unwrap()
+        });
+        let security = ListenerSecurity {
+            tls,
+            users: Some(Users::open(&users_file(&authority)).unwrap()),
+        };
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let address = listener.local_addr().unwrap();
+        let (service, metrics) = (Counting::default(), Metrics::new("0").unwrap());
+        let mut serving = JoinSet::new();
+        serving.spawn(serve(
+            listener,
+            service.clone(),
+            metrics.clone(),
+            options,
+            security,
+            CancellationToken::new(),
+        ));
+        Self {
+            address,
+            authority,
+            service,
+            metrics,
+            tasks: TaskTracker::new(),
+            _serving: serving,
+        }
+    }
+
+    /// Our own client, logged in as this user, over TLS if there is any.
+    async fn logged_in(&self, user: &str, password: &str, tls: bool) -> Result<Connection, String> {
+        let security = Security {
+            tls: tls.then(|| ClientTls {
+                ca_file: Some(self.authority.ca_file()),
+                identity: None,
+                verify_hostname: true,
+            }),
+            sasl: Some(self.scram(user, password)),
+        };
+        self.connect(&security).await
+    }
+
+    fn scram(&self, user: &str, password: &str) -> Sasl {
+        Sasl::ScramSha512(Login {
+            username: user.to_owned(),
+            password: SecretSource::File(secret_file(self.authority.directory(), password)),
+        })
+    }
+
+    async fn connect(&self, security: &Security) -> Result<Connection, String> {
+        let secured = Secured::for_command(security, "listener", HANG);
+        let address: Address = self.address.to_string().parse().unwrap();
+        let connected = connect(&address, &secured, "test".into(), NEVER, &self.tasks);
+        timeout(HANG, connected)
+            .await
+            .unwrap()
+            .map_err(|error| truemirror::domain::error_chain::chain(&error).to_string())
+    }
+
+    /// What another implementation, in Python, gets: exit code and answer.
+    async fn python(&self, arguments: &[&str]) -> (Option<i32>, serde_json::Value) {
+        let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/data/mirror_client.py");
+        let asking = tokio::process::Command::new("python3")
+            .arg(script)
+            .arg(self.address.ip().to_string())
+            .arg(self.address.port().to_string())
+            .args(arguments)
+            .kill_on_drop(true)
+            .output();
+        let output = timeout(HANG, asking).await.unwrap().expect("python3");
+        let answer = serde_json::from_slice(&output.stdout).unwrap_or_else(|_| {
+            panic!("{}", String::from_utf8_lossy(&output.stderr));
+        });
+        (output.status.code(), answer)
+    }
+
+    fn rejected(&self, reason: &str) -> u64 {
+        let counter = &self.metrics.listener_rejected;
+        counter.with_label_values(&[reason]).get()
+    }
+
+    fn written(&self) -> usize {
+        *self.service.written.lock().unwrap()
+    }
+}
+
+fn options() -> ListenerOptions {
+    ListenerOptions::new(&Limits {
+        memory_bytes: 0,
+        connections: 64,
+        request_max_bytes: 1 << 20,
+    })
+}
+
+fn encoded<R: Request>(request: &R, version: i16) -> Vec<u8> {
+    let frame = RequestFrame::encode(request, version, "test").unwrap();
+    let mut frame = frame.number(1).unwrap();
+    frame.copy_to_bytes(frame.len()).to_vec()
+}
+
+#[tokio::test]
+async fn nothing_is_answered_before_a_login_and_no_more_than_the_role_allows_after_it() {
+    let listening = Listening::start(Tls::No, options()).await;
+    // (a) before a login: closed without an answer.
+    let mut stream = TcpStream::connect(listening.address).await.unwrap();
+    let write = encoded(&WriteMirrorStatesRequest::default(), 0);
+    stream.write_all(&write).await.unwrap();
+    let mut got = Vec::new();
+    timeout(HANG, stream.read_to_end(&mut got))
+        .await
+        .unwrap()
+        .ok();
+    assert_eq!((got.len(), listening.written()), (0, 0));
+    assert_eq!(listening.rejected("not_logged_in"), 1);
+
+    let forbidden = ErrorCode::CLUSTER_AUTHORIZATION_FAILED;
+    // Who, whether states may be written, whether anything may be changed.
+    for (user, writes, changes) in [
+        ("olga", false, false),
+        ("alice", false, true),
+        ("peter", true, true),
+    ] {
+        let connection = listening.logged_in(user, PASSWORD, false).await.unwrap();
+        let write = connection
+            .call(&WriteMirrorStatesRequest::default(), HANG)
+            .await
+            .unwrap();
+        assert_eq!(write.error_code == forbidden, !writes, "{user}: {write:?}");
+        let pause = connection
+            .call(&PauseMirrorTopicsRequest::default(), HANG)
+            .await
+            .unwrap();
+        assert_eq!(
+            pause.error_code() == forbidden,
+            !changes,
+            "{user}: {pause:?}"
+        );
+        for answer in [
+            connection
+                .call(&ReadMirrorStatesRequest::default(), HANG)
+                .await
+                .unwrap()
+                .error_code,
+            connection
+                .call(&ListClusterMirrorsRequest::default(), HANG)
+                .await
+                .unwrap()
+                .error_code,
+        ] {
+            assert_eq!(answer, ErrorCode::NONE, "{user}");
+        }
+    }
+    assert_eq!(listening.written(), 1);
+    let refused = listening
+        .metrics
+        .listener_requests
+        .with_label_values(&["WriteMirrorStates", "CLUSTER_AUTHORIZATION_FAILED"]);
+    assert_eq!(refused.get(), 2);
+}
+
+#[tokio::test]
+async fn another_implementation_logs_in_with_scram_and_over_tls_with_plain() {
+    let plain = Listening::start(Tls::No, options()).await;
+    let (code, answer) = plain
+        .python(&["-", "SCRAM-SHA-512", "peter", PASSWORD])
+        .await;
+    assert_eq!(code, Some(0), "{answer}");
+    assert_eq!(plain.written(), 1);
+    // A password is not sent over a connection that everybody can read.
+    let (code, answer) = plain.python(&["-", "PLAIN", "peter", PASSWORD]).await;
+    assert_eq!(
+        (code, &answer["refused"]),
+        (Some(3), &33.into()),
+        "{answer}"
+    );
+
+    let secure = Listening::start(Tls::Server, options()).await;
+    let ca = secure.authority.ca_file();
+    let ca = ca.to_str().unwrap();
+    for mechanism in ["SCRAM-SHA-512", "PLAIN"] {
+        let (code, answer) = secure.python(&[ca, mechanism, "peter", PASSWORD]).await;
+        assert_eq!(code, Some(0), "{mechanism}: {answer}");
+        // Nobody learns which users there are.
+        for (user, password) in [
+            ("peter", "another"),
+            ("nobody", PASSWORD),
+            ("sidecar-1", ""),
+        ] {
+            let password = if password.is_empty() { "x" } else { password };
+            let (code, answer) = secure.python(&[ca, mechanism, user, password]).await;
+            let wanted = serde_json::json!({"refused": 58, "words": "the login failed"});
+            assert_eq!((code, answer), (Some(3), wanted), "{mechanism} {user}");
+        }
+    }
+    assert_eq!(secure.rejected("login"), 6);
+}
+
+#[tokio::test]
+async fn a_certificate_is_as_good_as_a_login_where_its_name_is_a_users() {
+    let listening = Listening::start(Tls::Both, options()).await;
+    let security = |identity: Option<&crate::support::security::Identity>| Security {
+        tls: Some(ClientTls {
+            ca_file: Some(listening.authority.ca_file()),
+            identity: identity.map(|identity| Ours {
+                cert_file: identity.cert_file.clone(),
+                key_file: identity.key_file.clone(),
+                key_password: None,
+            }),
+            verify_hostname: true,
+        }),
+        sasl: None,
+    };
+    let known = listening.authority.issue("sidecar-1", &[]);
+    let connection = listening.connect(&security(Some(&known))).await.unwrap();
+    let write = connection
+        .call(&WriteMirrorStatesRequest::default(), HANG)
+        .await;
+    assert_eq!(write.unwrap().error_code, ErrorCode::NONE);
+
+    // Another one of the same authority is nobody, until it logs in.
+    let unknown = listening.authority.issue("sidecar-2", &[]);
+    let connection = listening.connect(&security(Some(&unknown))).await.unwrap();
+    let write = connection
+        .call(&WriteMirrorStatesRequest::default(), HANG)
+        .await;
+    assert!(write.is_err(), "{write:?}");
+    assert_eq!(
+        (listening.written(), listening.rejected("not_logged_in")),
+        (1, 1)
+    );
+
+    // Nor is it a password: whoever has one logs in with it, whatever the certificate says.
+    let peter = listening.authority.issue("peter", &[]);
+    let connection = listening.connect(&security(Some(&peter))).await.unwrap();
+    let write = connection
+        .call(&WriteMirrorStatesRequest::default(), HANG)
+        .await;
+    assert!(write.is_err(), "{write:?}");
+    let with_password = Security {
+        sasl: Some(listening.scram("peter", PASSWORD)),
+        ..security(Some(&peter))
+    };
+    let connection = listening.connect(&with_password).await.unwrap();
+    let write = connection
+        .call(&WriteMirrorStatesRequest::default(), HANG)
+        .await;
+    assert_eq!(write.unwrap().error_code, ErrorCode::NONE);
+    assert_eq!(
+        (listening.written(), listening.rejected("not_logged_in")),
+        (2, 2)
+    );
+
+    let none = listening.connect(&security(None)).await.unwrap_err();
+    assert!(none.contains("set cert_file and key_file"), "{none}");
+    let somebody = Authority::new("somebody else");
+    let strange = somebody.issue("sidecar-1", &[]);
+    let refused = listening
+        .connect(&security(Some(&strange)))
+        .await
+        .unwrap_err();
+    assert!(
+        refused.contains("does not trust the authority"),
+        "{refused}"
+    );
+    assert_eq!(listening.rejected("tls_handshake"), 2);
+}
+
+#[tokio::test]
+async fn a_wrong_password_is_tried_once_however_many_want_to_log_in_with_it() {
+    let listening = Listening::start(Tls::No, options()).await;
+    let secret = secret_file(listening.authority.directory(), "wrong");
+    let security = Security {
+        tls: None,
+        sasl: Some(Sasl::ScramSha512(Login {
+            username: "peter".to_owned(),
+            password: SecretSource::File(secret.clone()),
+        })),
+    };
+    let secured = Secured::for_command(&security, "listener", HANG);
+    let connects = (0..10).map(|_| connect_to(listening.address, &secured));
+    let connects = futures::future::join_all(connects).await;
+    assert!(connects.iter().all(Result::is_err));
+    assert_eq!(listening.rejected("login"), 1);
+    std::fs::write(secret, PASSWORD).unwrap();
+    connect_to(listening.address, &secured).await.unwrap();
+}
+
+#[tokio::test]
+async fn a_user_who_is_gone_from_the_file_is_out_and_a_new_one_gets_in() {
+    let listening = Listening::start(Tls::No, options()).await;
+    let connection = listening.logged_in("peter", PASSWORD, false).await.unwrap();
+    let read = ReadMirrorStatesRequest::default();
+    assert!(connection.call(&read, HANG).await.is_ok());
+    let path = listening.authority.directory().join("users.toml");
+    let text = std::fs::read_to_string(&path).unwrap();
+    std::fs::write(&path, text.replace("[peter]", "[petra]")).unwrap();
+    // The next login looks at the file; without one it is looked at from time to time.
+    let petra = listening.logged_in("petra", PASSWORD, false).await.unwrap();
+    assert!(petra.call(&read, HANG).await.is_ok());
+    assert!(connection.call(&read, HANG).await.is_err());
+    assert_eq!(listening.rejected("user_changed"), 1);
+    let refused = listening
+        .logged_in("peter", PASSWORD, false)
+        .await
+        .unwrap_err();
+    assert!(
+        refused.contains("SCRAM-SHA-512 login as \"peter\" was refused"),
+        "{refused}"
+    );
+}
+
+#[tokio::test]
+async fn a_listener_whose_certificate_does_not_hold_is_named_with_the_reason() {
+    for (hosts, year, said) in [
+        (
+            "kafka.example.org",
+            2090,
+            &[
+                "is for another host",
+                "kafka.example.org",
+                "advertised.listeners",
+            ][..],
+        ),
+        ("127.0.0.1", 2020, &["has expired", "clock"]),
+    ] {
+        let authority = Authority::new("authority");
+        let server = authority.issue_until("listener", &[hosts], year);
+        let listening = Listening::start_as(&server, authority, Tls::Server, options()).await;
+        let error = listening
+            .logged_in("peter", PASSWORD, true)
+            .await
+            .unwrap_err();
+        assert!(error.starts_with(&format!("no TLS connection to {}", listening.address)));
+        for words in said {
+            assert!(error.contains(words), "{words}: {error}");
+        }
+    }
+    // Whoever switched that off does not look at the name, and at all else all the same.
+    let authority = Authority::new("authority");
+    let server = authority.issue("listener", &["kafka.example.org"]);
+    let listening = Listening::start_as(&server, authority, Tls::Server, options()).await;
+    let any_host = |ca_file| Security {
+        tls: Some(ClientTls {
+            ca_file: Some(ca_file),
+            identity: None,
+            verify_hostname: false,
+        }),
+        sasl: None,
+    };
+    let good = any_host(listening.authority.ca_file());
+    assert!(listening.connect(&good).await.is_ok());
+    let foreign = Authority::new("somebody else");
+    let error = listening
+        .connect(&any_host(foreign.ca_file()))
+        .await
+        .unwrap_err();
+    assert!(error.contains("not trusted here"), "{error}");
+}
+
+#[tokio::test]
+async fn a_certificate_of_the_listener_that_is_replaced_is_shown_to_the_next_who_comes() {
+    let authority = Authority::new("authority");
+    let shown = authority.issue("listener", &["127.0.0.1"]);
+    let listening = Listening::start_as(&shown, authority, Tls::Server, options()).await;
+    assert!(listening.logged_in("peter", PASSWORD, true).await.is_ok());
+    // Half of a pair changes nothing.
+    let other = Authority::new("another one");
+    let next = other.issue("next", &["127.0.0.1"]);
+    std::fs::copy(&next.cert_file, &shown.cert_file).unwrap();
+    assert!(listening.logged_in("peter", PASSWORD, true).await.is_ok());
+    std::fs::copy(&next.key_file, &shown.key_file).unwrap();
+    let error = listening
+        .logged_in("peter", PASSWORD, true)
+        .await
+        .unwrap_err();
+    assert!(error.contains("not trusted here"), "{error}");
+    std::fs::copy(other.ca_file(), listening.authority.ca_file()).unwrap();
+    assert!(listening.logged_in("peter", PASSWORD, true).await.is_ok());
+}
+
+#[tokio::test]
+async fn plain_at_a_tls_listener_and_tls_at_a_plain_one_are_told_apart() {
+    let patient = || ListenerOptions {
+        frame_timeout: NEVER,
+        login_timeout: NEVER,
+        ..options()
+    };
+    let secure = Listening::start(Tls::Server, patient()).await;
+    let plain = secure.connect(&Security::default()).await.unwrap_err();
+    assert!(plain.contains("TLS") || plain.contains("closed"), "{plain}");
+    assert_eq!(secure.rejected("tls_handshake"), 1);
+    let bare = Listening::start(Tls::No, patient()).await;
+    let tls = bare.logged_in("peter", PASSWORD, true).await.unwrap_err();
+    assert!(tls.contains("does not speak TLS"), "{tls}");
+    assert_eq!(bare.rejected("tls"), 1);
+}
+
+#[tokio::test]
+async fn whoever_does_not_log_in_is_closed_in_time_and_can_send_little() {
+    let hurried = ListenerOptions {
+        login_timeout: Duration::from_secs(2),
+        ..options()
+    };
+    let listening = Listening::start(Tls::No, hurried).await;
+    let mut silent = TcpStream::connect(listening.address).await.unwrap();
+    let mut got = Vec::new();
+    timeout(HANG, silent.read_to_end(&mut got))
+        .await
+        .unwrap()
+        .ok();
+    assert_eq!((got.len(), listening.rejected("slow_login")), (0, 1));
+
+    let mut large = TcpStream::connect(listening.address).await.unwrap();
+    large.write_all(&70_000_i32.to_be_bytes()).await.unwrap();
+    timeout(HANG, large.read_to_end(&mut got))
+        .await
+        .unwrap()
+        .ok();
+    assert_eq!((got.len(), listening.rejected("oversized")), (0, 1));
+
+    // A client that asks for the versions for ever.
+    let mut chatty = TcpStream::connect(listening.address).await.unwrap();
+    let asks = encoded(&ApiVersionsRequest::default(), 4).repeat(20);
+    chatty.write_all(&asks).await.unwrap();
+    timeout(HANG, chatty.read_to_end(&mut got))
+        .await
+        .unwrap()
+        .ok();
+    assert_eq!(listening.rejected("login"), 1);
+}
+
+/// Bytes before a login: frames that begin well, and any others.
+fn before_login() -> impl Strategy<Value = Vec<u8>> {
+    let bytes = || proptest::collection::vec(any::<u8>(), 0..200);
+    let frame = |body: Vec<u8>| {
+        let length = i32::try_from(body.len()).unwrap();
+        [&length.to_be_bytes()[..], &body].concat()
+    };
+    let said = |bytes: Vec<u8>| {
+        let request = SaslAuthenticateRequest {
+            auth_bytes: AuthBytes(bytes.into()),
+        };
+        encoded(&request, 2)
+    };
+    let chosen = encoded(
+        &SaslHandshakeRequest {
+            mechanism: "SCRAM-SHA-512".into(),
+        },
+        1,
+    );
+    prop_oneof![
+        bytes(),
+        bytes().prop_map(frame),
+        (any::<i16>(), any::<i16>(), bytes()).prop_map(move |(key, version, rest)| {
+            frame([&key.to_be_bytes()[..], &version.to_be_bytes(), &rest].concat())
+        }),
+        bytes().prop_map(said),
+        (bytes(), bytes())
+            .prop_map(move |(one, two)| { [chosen.clone(), said(one), said(two)].concat() }),
+    ]
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn no_bytes_before_a_login_do_anything_but_end_the_connection() {
+    let hurried = ListenerOptions {
+        login_timeout: Duration::from_secs(5),
+        ..options()
+    };
+    let listening = Listening::start(Tls::No, hurried).await;
+    let rounds = if std::env::var("TRUEMIRROR_TEST_SCALE").is_ok_and(|scale| scale == "full") {
+        20_000
+    } else {
+        300
+    };
+    let mut runner = proptest::test_runner::TestRunner::default();
+    let strategy = before_login();
+    for _ in 0..rounds {
+        let bytes = strategy.new_tree(&mut runner).unwrap().current();
+        let mut stream = TcpStream::connect(listening.address).await.unwrap();
+        stream.write_all(&bytes).await.ok();
+        stream.shutdown().await.ok();
+        let mut got = Vec::new();
+        timeout(HANG, stream.read_to_end(&mut got))
+            .await
+            .unwrap()
+            .ok();
+        assert!(got.len() < 4_096, "{} bytes", got.len());
+    }
+    assert_eq!(listening.written(), 0);
+    // And it is as well as before.
+    let peter = listening.logged_in("peter", PASSWORD, false).await.unwrap();
+    let read = peter.call(&ReadMirrorStatesRequest::default(), HANG).await;
+    assert!(read.is_ok());
+    let text = listening.metrics.text().unwrap();
+    assert!(!text.contains(PASSWORD));
+}
+
+/// A broker that lets everybody choose a mechanism and then says `message` to whatever comes, in sessions of this length.
+async fn fake_broker(message: Vec<u8>, session: Duration) -> (SocketAddr, JoinSet<()>) {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let address = listener.local_addr().unwrap();
+    let session_lifetime_ms = i64::try_from(session.as_millis()).unwrap();
+    let mut task = JoinSet::new();
+    task.spawn(async move {
+        loop {
+            let (mut stream, _) = listener.accept().await.unwrap();
+            while let Ok(length) = stream.read_i32().await {
+                let mut frame = vec![0; usize::try_from(length).unwrap()];
+                stream.read_exact(&mut frame).await.unwrap();
+                let mut r = Reader::new(frame.into());
+                let header = RequestHeader::decode(&mut r).unwrap();
+                let (version, id) = (header.version, header.correlation_id);
+                let answer = match header.api_key {
+                    18 => {
+                        let range = |api_key, max_version| ApiVersion {
+                            api_key,
+                            min_version: 0,
+                            max_version,
+                        };
+                        let answer = ApiVersionsResponse {
+                            api_keys: vec![range(18, 4), range(17, 1), range(36, 2)],
+                            ..Default::default()
+                        };
+                        encode_response::<ApiVersionsRequest>(&answer, version, id)
+                    }
+                    17 => {
+                        let answer = SaslHandshakeResponse::default();
+                        encode_response::<SaslHandshakeRequest>(&answer, version, id)
+                    }
+                    _ => {
+                        let asked: SaslAuthenticateRequest = header.decode_body(&mut r).unwrap();
+                        let asked = String::from_utf8_lossy(&asked.auth_bytes.0).into_owned();
+                        let nonce = asked.split("r=").nth(1).unwrap_or_default();
+                        let message = String::from_utf8_lossy(&message).replace("NONCE", nonce);
+                        let answer = SaslAuthenticateResponse {
+                            auth_bytes: AuthBytes(message.into_bytes().into()),
+                            session_lifetime_ms,
+                            ..Default::default()
+                        };
+                        encode_response::<SaslAuthenticateRequest>(&answer, version, id)
+                    }
+                };
+                let mut answer = answer.unwrap();
+                let bytes = answer.copy_to_bytes(answer.remaining());
+                if stream.write_all(&bytes).await.is_err() {
+                    break;
+                }
+            }
+        }
+    });
+    (address, task)
+}
+
+async fn connect_to(address: SocketAddr, secured: &Secured) -> Result<Connection, ConnectError> {
+    let (address, tasks): (Address, _) = (address.to_string().parse().unwrap(), TaskTracker::new());
+    let connected = connect(&address, secured, "test".into(), NEVER, &tasks);
+    timeout(HANG, connected).await.unwrap()
+}
+
+fn with_token(token: TokenOrigin, extensions: &[(&str, &str)]) -> Security {
+    let extensions = extensions.iter();
+    let extensions = extensions.map(|(name, value)| ((*name).to_owned(), (*value).to_owned()));
+    Security {
+        tls: None,
+        sasl: Some(Sasl::OauthBearer(Oauth {
+            token,
+            extensions: extensions.collect(),
+        })),
+    }
+}
+
+fn oauth(endpoint: &TokenEndpoint, secret: PathBuf) -> Security {
+    let client = OauthClient {
+        token_url: endpoint.url.clone(),
+        client_id: "mirror".to_owned(),
+        client_secret: SecretSource::File(secret),
+        scope: None,
+        ca_file: None,
+    };
+    with_token(TokenOrigin::Endpoint(client), &[])
+}
+
+#[tokio::test]
+async fn a_token_comes_from_a_file_or_a_command_with_what_the_broker_wants_to_know_beside_it() {
+    let directory = tempfile::tempdir().unwrap();
+    let file = directory.path().join("token");
+    let print = format!("cat {}", file.display());
+    let print = ["sh", "-c", &print].map(str::to_owned).to_vec();
+    let origins = || {
+        [
+            TokenOrigin::File(file.clone()),
+            TokenOrigin::Command(print.clone()),
+        ]
+    };
+    let login = async |address, token, extensions: &[(&str, &str)]| {
+        let security = with_token(token, extensions);
+        let secured = Secured::for_command(&security, "broker", HANG);
+        let connected = connect_to(address, &secured).await;
+        connected
+            .map(drop)
+            .map_err(|error| truemirror::domain::error_chain::chain(&error).to_string())
+    };
+    let (good, _good) = fake_broker(Vec::new(), Duration::ZERO).await;
+    for token in origins() {
+        let error = login(good, token, &[]).await.unwrap_err();
+        assert!(error.contains("No such file"), "{error}");
+    }
+    std::fs::write(&file, "a.b.c\n").unwrap();
+    for token in origins() {
+        login(good, token, &[]).await.unwrap();
+    }
+    // This one refuses every token, and repeats the value of the extension.
+    let (bad, _bad) = fake_broker(b"refused for NONCE".to_vec(), Duration::ZERO).await;
+    for token in origins() {
+        let error = login(bad, token, &[("r", "pool-7")]).await.unwrap_err();
+        assert!(error.contains("refused for pool-7"), "{error}");
+        assert!(!error.contains("a.b.c"), "{error}");
+    }
+}
+
+#[tokio::test]
+async fn a_wrong_client_secret_is_shown_to_the_token_endpoint_once() {
+    let endpoint = TokenEndpoint::start(60).await;
+    let (address, _task) = fake_broker(Vec::new(), Duration::ZERO).await;
+    let directory = tempfile::tempdir().unwrap();
+    let secret = secret_file(directory.path(), "wrong");
+    let security = oauth(&endpoint, secret.clone());
+    let secured = Secured::for_command(&security, "broker", HANG);
+    let connects = (0..10).map(|_| connect_to(address, &secured));
+    let connects = futures::future::join_all(connects).await;
+    assert!(connects.iter().all(Result::is_err));
+    assert_eq!((endpoint.given(), endpoint.refused()), (0, 1));
+    std::fs::write(secret, PASSWORD).unwrap();
+    connect_to(address, &secured).await.unwrap();
+    assert_eq!((endpoint.given(), endpoint.refused()), (1, 1));
+}
+
+#[tokio::test]
+async fn a_token_endpoint_that_is_away_at_a_renewal_is_asked_again_while_the_session_lasts() {
+    let endpoint = TokenEndpoint::start(1).await;
+    // A renewal begins when half is over at the earliest, and is tried again every 0.8 s.
+    let (address, _task) = fake_broker(Vec::new(), Duration::from_secs(16)).await;
+    let directory = tempfile::tempdir().unwrap();
+    let security = oauth(&endpoint, secret_file(directory.path(), PASSWORD));
+    let secured = Secured::for_command(&security, "broker", HANG);
+    let connection = connect_to(address, &secured).await.unwrap();
+    assert_eq!((endpoint.given(), endpoint.refused()), (1, 0));
+    endpoint.refuse_next(3);
+    crate::support::poll_until("the login is renewed", async || {
+        let given = endpoint.given();
+        (given > 1).then_some(()).ok_or_else(|| given.to_string())
+    })
+    .await;
+    assert_eq!(endpoint.refused(), 3);
+    // On the connection that was there all the time.
+    let answer = connection
+        .call(&ApiVersionsRequest::default(), HANG)
+        .await
+        .unwrap();
+    assert!(!answer.api_keys.is_empty());
+}
+
+#[tokio::test]
+async fn a_server_that_is_not_trusted_yet_can_ask_for_little() {
+    in_own_process(async || {
+        let huge = vec![b'x'; 10 << 20];
+        let iterations = |count: &str| format!("r=NONCEmore,s=QUJDREVGR0hJSktMTU5PUA==,i={count}");
+        for (message, said) in [
+            (huge, "a frame of 10485"),
+            (
+                iterations("2147483647").into_bytes(),
+                "2147483647 SCRAM iterations",
+            ),
+            (iterations("1").into_bytes(), "SCRAM"),
+            (
+                b"r=another,s=QUJDREVGR0hJSktMTU5PUA==,i=4096".to_vec(),
+                "nonce",
+            ),
+            (Vec::new(), "SCRAM"),
+        ] {
+            let (address, _task) = fake_broker(message, Duration::ZERO).await;
+            let directory = tempfile::tempdir().unwrap();
+            let secret = secret_file(directory.path(), PASSWORD);
+            let security = Security {
+                tls: None,
+                sasl: Some(Sasl::ScramSha256(Login {
+                    username: "mirror".to_owned(),
+                    password: SecretSource::File(secret),
+                })),
+            };
+            let secured = Secured::for_command(&security, "broker", NEVER);
+            let error = connect_to(address, &secured).await.unwrap_err();
+            let words = truemirror::domain::error_chain::chain(&error).to_string();
+            assert!(words.contains(said), "{said}: {words}");
+            assert!(!words.contains(PASSWORD));
+        }
+        let resident = resident_bytes(std::process::id()).unwrap();
+        assert!(resident < 300 << 20, "{resident} bytes");
+    })
+    .await;
+}

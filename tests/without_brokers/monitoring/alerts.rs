@@ -1,0 +1,385 @@
+//! The alert rules that we ship: that Prometheus reads them, that they speak of metrics and labels that there are, and that they fire when
+//! they should, and only then. `promtool` evaluates them. Must not need a broker. `tests/with_brokers` has a test with a server.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use crate::support::daemon::{Daemon, config};
+use crate::support::{poll_until, process};
+use regex::Regex;
+use serde::Deserialize;
+use serde_json::{Value, json};
+use truemirror::domain::state::PartitionState;
+use truemirror::domain::types::TopicPartition;
+use truemirror::metrics::Metrics;
+
+/// Prometheus' rule file, as strict as Prometheus is about unknown keys.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct RuleFile {
+    groups: Vec<Group>,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Group {
+    name: String,
+    rules: Vec<Rule>,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Rule {
+    alert: String,
+    expr: String,
+    #[serde(rename = "for")]
+    lasting: String,
+    labels: BTreeMap<String, String>,
+    annotations: BTreeMap<String, String>,
+}
+
+fn path() -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("deploy/prometheus/alerts.yml")
+}
+
+fn rules() -> Vec<Rule> {
+    let text = std::fs::read_to_string(path()).unwrap();
+    let file: RuleFile = serde_saphyr::from_str(&text).unwrap();
+    let names: BTreeSet<_> = file.groups.iter().map(|group| &group.name).collect();
+    assert_eq!(names.len(), file.groups.len(), "a group is there twice");
+    file.groups
+        .into_iter()
+        .flat_map(|group| group.rules)
+        .collect()
+}
+
+/// One scrape: the value of each series, which is a name with labels.
+type Scrape = BTreeMap<String, f64>;
+
+fn exposed(metrics: &Metrics) -> String {
+    metrics.text().unwrap()
+}
+
+/// Reads the text of `/metrics`.
+fn parse(text: &str) -> Scrape {
+    let lines = text.lines().filter(|line| !line.starts_with('#'));
+    lines
+        .map(|line| {
+            let (series, value) = line.rsplit_once(' ').unwrap();
+            (series.to_owned(), value.parse().unwrap())
+        })
+        .collect()
+}
+
+/// So many days after the first minute of a test, which is 1970 for `promtool`.
+const fn in_days(days: i64) -> i64 {
+    days * 86_400
+}
+
+/// What is measured where all is well.
+fn healthy() -> Metrics {
+    let metrics = Metrics::new("1").unwrap();
+    metrics.count_partitions("m", [PartitionState::Mirroring, PartitionState::Stopped]);
+    let partition = |index| metrics.partition("m", &TopicPartition::new("t", index));
+    let (mirrored, stopped) = (partition(0), partition(1));
+    mirrored.set_state(PartitionState::Mirroring);
+    mirrored.lag_seconds.set(60.0);
+    stopped.set_state(PartitionState::Stopped);
+    stopped.lag_seconds.set(86_400.0);
+    open_transaction(&metrics, 900.0);
+    let source = &metrics.source_last_contact_seconds;
+    source.with_label_values(&["m"]).set(60.0);
+    metrics.destination_last_contact_seconds.set(60.0);
+    metrics.group_contact_seconds.set(60.0);
+    metrics.group_members.set(3);
+    metrics.brokers_without_sidecar.set(0);
+    metrics.unowned_partitions.set(0);
+    metrics.config_differs.set(0);
+    metrics.config_last_reload_successful.set(1);
+    metrics.show_state_partitions(50, 50);
+    metrics.duplicate_answers.inc_by(7);
+    let failures = &metrics.sync_failures;
+    failures.with_label_values(&["m", "groups"]).inc_by(7);
+    let certificates = &metrics.certificate_expiry_timestamp_seconds;
+    certificates
+        .with_label_values(&["listener"])
+        .set(in_days(15));
+    metrics
+}
+
+fn open_transaction(metrics: &Metrics, seconds: f64) {
+    let gauges = &metrics.open_transaction_seconds;
+    gauges.with_label_values(&["m", "t", "0"]).set(seconds);
+}
+
+/// For each alert, what goes wrong, and the label that tells where, if there is one.
+#[expect(clippy::type_complexity, reason = "a table")]
+fn faults() -> Vec<(
+    &'static str,
+    fn(&Metrics),
+    Option<(&'static str, &'static str)>,
+)> {
+    fn lag(metrics: &Metrics, state: PartitionState) {
+        let partition = metrics.partition("m", &TopicPartition::new("t", 0));
+        partition.set_state(state);
+        partition.lag_seconds.set(61.0);
+    }
+    vec![
+        (
+            "TruemirrorPartitionFailed",
+            |m| m.count_partitions("m", [PartitionState::Failed]),
+            Some(("mirror", "m")),
+        ),
+        (
+            "TruemirrorLag",
+            |m| lag(m, PartitionState::Mirroring),
+            Some(("partition", "0")),
+        ),
+        (
+            "TruemirrorLag",
+            |m| lag(m, PartitionState::LogTruncation),
+            Some(("topic", "t")),
+        ),
+        (
+            "TruemirrorTransactionOpen",
+            |m| open_transaction(m, 901.0),
+            Some(("topic", "t")),
+        ),
+        (
+            "TruemirrorSourceSilent",
+            |m| {
+                m.source_last_contact_seconds
+                    .with_label_values(&["m"])
+                    .set(61.0)
+            },
+            Some(("mirror", "m")),
+        ),
+        (
+            "TruemirrorDestinationAway",
+            |m| m.destination_last_contact_seconds.set(61.0),
+            None,
+        ),
+        (
+            "TruemirrorOutsideTheGroup",
+            |m| m.group_contact_seconds.set(61.0),
+            None,
+        ),
+        (
+            "TruemirrorBrokerWithoutSidecar",
+            |m| m.brokers_without_sidecar.set(1),
+            None,
+        ),
+        (
+            "TruemirrorPartitionWithoutOwner",
+            |m| m.unowned_partitions.set(1),
+            None,
+        ),
+        (
+            "TruemirrorCertificateExpires",
+            |m| {
+                m.certificate_expiry_timestamp_seconds
+                    .with_label_values(&["listener"])
+                    .set(in_days(13));
+            },
+            Some(("use", "listener")),
+        ),
+        (
+            "TruemirrorSyncFails",
+            |m| m.sync_failures.with_label_values(&["m", "groups"]).inc(),
+            Some(("task", "groups")),
+        ),
+        ("TruemirrorConfigDiffers", |m| m.config_differs.set(1), None),
+        (
+            "TruemirrorConfigNotReloaded",
+            |m| m.config_last_reload_successful.set(0),
+            None,
+        ),
+        (
+            "TruemirrorStateNotLoaded",
+            |m| m.show_state_partitions(50, 49),
+            Some(("state", "loading")),
+        ),
+        (
+            "TruemirrorDuplicateAnswers",
+            |m| m.duplicate_answers.inc(),
+            None,
+        ),
+    ]
+}
+
+/// The minute before which all is well.
+const FAULT: usize = 30;
+
+/// Series with a value for each minute: first those of one scrape, then those of another. Counters go on growing if `again` is true.
+fn series(before: &str, after: &str, again: bool) -> Vec<Value> {
+    let (first, then) = (parse(before), parse(after));
+    let counts = |series: &str| {
+        let name = series.split('{').next().unwrap();
+        after.contains(&format!("# TYPE {name} counter\n"))
+    };
+    let lines = then.iter().map(|(series, value)| {
+        let from = first.get(series).copied();
+        let step = match from {
+            Some(from) if again && counts(series) => value - from,
+            _ => 0.0,
+        };
+        // "1x2" stands for three values, "_x2" for two minutes without one.
+        let from = match from {
+            Some(from) => format!("{from}x{}", FAULT - 1),
+            None => format!("_x{FAULT}"),
+        };
+        json!({"series": series, "values": format!("{from} {value}+{step}x60")})
+    });
+    lines.collect()
+}
+
+/// Expects these alerts, and no other, to fire at this minute.
+fn firing(minute: usize, by: &str, expected: &[String]) -> Value {
+    let samples = expected
+        .iter()
+        .map(|labels| json!({"labels": labels, "value": 1}));
+    json!({
+        "expr": format!("count by (alertname{by}) (ALERTS{{alertstate=\"firing\"}})"),
+        "eval_time": format!("{minute}m"),
+        "exp_samples": samples.collect::<Vec<_>>(),
+    })
+}
+
+/// Runs `promtool`, which must find no fault.
+fn promtool(arguments: &[&str]) {
+    let output = Command::new("promtool").args(arguments).output().unwrap();
+    assert!(output.status.success(), "{output:#?}");
+}
+
+#[test]
+fn every_alert_fires_on_its_fault_and_no_other_does() {
+    let rules = rules();
+    let told: BTreeSet<_> = faults().iter().map(|(alert, _, _)| *alert).collect();
+    let written: BTreeSet<_> = rules.iter().map(|rule| rule.alert.as_str()).collect();
+    assert_eq!(told, written);
+    assert_eq!(written.len(), rules.len(), "an alert is there twice");
+    let mut tests = Vec::new();
+    for (alert, fault, place) in faults() {
+        let metrics = healthy();
+        let before = exposed(&metrics);
+        fault(&metrics);
+        let after = exposed(&metrics);
+        let (by, label) = place.map_or_else(Default::default, |(name, value)| {
+            (format!(", {name}"), format!(", {name}=\"{value}\""))
+        });
+        let expected = format!("{{alertname=\"{alert}\"{label}}}");
+        tests.push(json!({
+            "name": alert,
+            "interval": "1m",
+            "input_series": series(&before, &after, true),
+            "promql_expr_test": [
+                firing(FAULT - 1, &by, &[]),
+                // Nobody is paged for what is over in a moment.
+                firing(FAULT, &by, &[]),
+                firing(FAULT + 45, &by, &[expected]),
+            ],
+        }));
+    }
+    // One failed round and one repeated append are no fault.
+    let metrics = healthy();
+    let before = exposed(&metrics);
+    let failures = &metrics.sync_failures;
+    failures.with_label_values(&["m", "groups"]).inc();
+    metrics.duplicate_answers.inc();
+    let minutes = (FAULT..FAULT + 45).step_by(5);
+    tests.push(json!({
+        "name": "single failures",
+        "interval": "1m",
+        "input_series": series(&before, &exposed(&metrics), false),
+        "promql_expr_test": minutes.map(|minute| firing(minute, "", &[])).collect::<Vec<_>>(),
+    }));
+    let file = tempfile::Builder::new().suffix(".yml").tempfile().unwrap();
+    let content = json!({"rule_files": [path()], "evaluation_interval": "1m", "tests": tests});
+    // JSON is YAML.
+    std::fs::write(file.path(), content.to_string()).unwrap();
+    promtool(&["check", "rules", "--lint-fatal", path().to_str().unwrap()]);
+    promtool(&["test", "rules", file.path().to_str().unwrap()]);
+}
+
+#[test]
+fn alerts_speak_of_metrics_and_labels_that_there_are() {
+    // The labels of each metric: those of a series, once each has one.
+    let metrics = healthy();
+    let exposed = exposed(&metrics);
+    let source = include_str!("../../../src/metrics/mod.rs");
+    let name = Regex::new("truemirror_[a-z_]+").unwrap();
+    let label = Regex::new(r"\$labels\.([a-z_]+)").unwrap();
+    for rule in rules() {
+        let what = &rule.alert;
+        let texts: Vec<_> = rule.annotations.values().chain([&rule.expr]).collect();
+        for metric in texts.iter().flat_map(|text| name.find_iter(text)) {
+            let quoted = format!("\"{}\"", metric.as_str());
+            assert!(source.contains(&quoted), "{what}: {quoted}");
+        }
+        let first = name.find(&rule.expr).unwrap().as_str();
+        let mut lines = exposed.lines();
+        let known = lines.find(|line| line.split(['{', ' ']).next() == Some(first));
+        for text in rule.annotations.values() {
+            for used in label.captures_iter(text) {
+                let scraped = ["instance", "job"].contains(&&used[1]);
+                assert!(
+                    scraped || known.unwrap().contains(&format!("{}=\"", &used[1])),
+                    "{what}: {}",
+                    &used[0]
+                );
+            }
+        }
+    }
+}
+
+#[test]
+fn alerts_say_how_bad_it_is_and_what_to_do() {
+    let duration = Regex::new("^[1-9][0-9]*[smh]$").unwrap();
+    let page = include_str!("../../../docs/monitoring.md");
+    for rule in rules() {
+        let what = &rule.alert;
+        assert!(duration.is_match(&rule.lasting), "{what}: {}", rule.lasting);
+        let severity = rule.labels.get("severity").map(String::as_str);
+        assert!(matches!(severity, Some("critical" | "warning")), "{what}");
+        let annotations: Vec<_> = rule.annotations.keys().map(String::as_str).collect();
+        assert_eq!(annotations, ["description", "summary"], "{what}");
+        assert!(rule.annotations["summary"].len() < 120, "{what}");
+        assert!(rule.annotations["description"].len() > 100, "{what}");
+        assert!(
+            page.contains(&format!("| `{what}` |")),
+            "{what} is not in docs/monitoring.md"
+        );
+    }
+}
+
+#[tokio::test]
+async fn a_daemon_that_reaches_nothing_is_not_loaded_and_says_for_how_long() {
+    let nowhere = || format!("127.0.0.1:{}", process::free_port());
+    let mut daemon = Daemon::start(&config(&nowhere(), &nowhere(), &["t"], ""));
+    let first = parse(&daemon.metrics().await.unwrap());
+    assert!(first["truemirror_state_partitions{state=\"loading\"}"] > 0.0);
+    // Whoever has not been heard of grows older from the start.
+    let contact = |scrape: &Scrape| {
+        let ages = [
+            "group_contact",
+            "destination_last_contact",
+            "source_last_contact",
+        ];
+        ages.map(|name| {
+            let name = format!("truemirror_{name}_seconds");
+            let mut all = scrape.iter();
+            *all.find(|(series, _)| series.starts_with(&name)).unwrap().1
+        })
+    };
+    let start = contact(&first);
+    poll_until("the ages grow", async || {
+        let now = contact(&parse(&daemon.metrics().await?));
+        if now.iter().zip(&start).all(|(now, start)| now > start) {
+            Ok(())
+        } else {
+            Err(format!("{now:?}"))
+        }
+    })
+    .await;
+}

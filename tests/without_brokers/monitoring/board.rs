@@ -1,0 +1,92 @@
+//! The Grafana board: that it speaks of metrics and labels that there are.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use regex::Regex;
+use serde_json::Value;
+
+/// The labels of each metric, as the program declares them.
+fn declared() -> BTreeMap<String, BTreeSet<String>> {
+    let source = include_str!("../../../src/metrics/mod.rs");
+    let metric = Regex::new(
+        r#"(?s)"(truemirror_\w+)",\s*"(?:[^"\\]|\\.)*",\s*&?(PARTITION|\|of\||\[[^\]]*\])"#,
+    );
+    let label = Regex::new(r#""(\w+)""#).unwrap();
+    let mut found: BTreeMap<_, BTreeSet<_>> = BTreeMap::new();
+    for metric in metric.unwrap().captures_iter(source) {
+        let labels = match metric.get(2).map_or("", |labels| labels.as_str()) {
+            "PARTITION" | "|of|" => r#""mirror", "topic", "partition""#,
+            labels => labels,
+        };
+        let labels = label.captures_iter(labels).map(|found| found[1].to_owned());
+        found.insert(metric[1].to_owned(), labels.collect());
+    }
+    assert!(
+        found.len() > 50 && found["truemirror_lag_records"].len() == 3,
+        "{found:?}"
+    );
+    found
+}
+
+/// Every object of the board that has a query, and its variables.
+fn queries(value: &Value, found: &mut Vec<(String, String)>) {
+    let text = |key: &str| value[key].as_str().unwrap_or_default().to_owned();
+    match value {
+        Value::Array(all) => all.iter().for_each(|one| queries(one, found)),
+        Value::Object(all) => {
+            if value["expr"].is_string() {
+                found.push((text("expr"), text("legendFormat")));
+            }
+            if value["definition"].is_string() {
+                found.push((text("definition"), String::new()));
+            }
+            all.values().for_each(|one| queries(one, found));
+        }
+        _ => {}
+    }
+}
+
+#[test]
+fn the_board_speaks_of_metrics_and_labels_that_there_are() {
+    let board: Value =
+        serde_json::from_str(include_str!("../../../deploy/grafana/truemirror.json")).unwrap();
+    let mut all = Vec::new();
+    queries(&board, &mut all);
+    assert!(all.len() > 20, "{all:?}");
+    let declared = declared();
+    let selector = Regex::new(r"(truemirror_\w+)(?:\{([^}]*)\})?").unwrap();
+    let matcher = Regex::new(r#"(\w+)\s*(?:=~|!=|!~|=)\s*""#).unwrap();
+    let grouping = Regex::new(r"\b(?:by|on) \(([^)]*)\)").unwrap();
+    let listed = Regex::new(r"label_values\(.*, (\w+)\)$").unwrap();
+    let legend = Regex::new(r"\{\{(\w+)\}\}").unwrap();
+    for (query, shown) in all {
+        let mut known = BTreeSet::from(["instance", "job"]);
+        for found in selector.captures_iter(&query) {
+            let labels = declared.get(&found[1]);
+            let labels = labels.unwrap_or_else(|| panic!("{}: {query}", &found[1]));
+            known.extend(labels.iter().map(String::as_str));
+            for used in matcher.captures_iter(found.get(2).map_or("", |labels| labels.as_str())) {
+                assert!(labels.contains(&used[1]), "{}: {query}", &used[1]);
+            }
+        }
+        assert!(known.len() > 2 || !query.contains('{'), "{query}");
+        let groups: Vec<_> = grouping
+            .captures_iter(&query)
+            .map(|found| found[1].to_owned())
+            .collect();
+        let mut used: Vec<&str> = groups.iter().flat_map(|list| list.split(", ")).collect();
+        used.extend(
+            listed
+                .captures(&query)
+                .and_then(|found| Some(found.get(1)?.as_str())),
+        );
+        used.extend(
+            legend
+                .captures_iter(&shown)
+                .filter_map(|found| Some(found.get(1)?.as_str())),
+        );
+        for label in used {
+            assert!(known.contains(label), "{label}: {query} {shown}");
+        }
+    }
+}

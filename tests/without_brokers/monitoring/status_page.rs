@@ -1,0 +1,326 @@
+//! The status page in a real browser, and the Grafana board. Must not need a broker.
+
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use crate::support::browser::{document, text};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::{TcpListener, TcpStream};
+use tokio::task::JoinSet;
+use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
+use truemirror::config::SecretSource;
+use truemirror::domain::state::PartitionState;
+use truemirror::domain::status::{
+    ClusterStatus, GroupStatus, HeldTopic, JobName, JobStatus, MemberStatus, MirrorStatus,
+    PartitionStatus, RecordedMirror, RecordedPartition, Status,
+};
+use truemirror::http::{Access, BearerToken, PeerAnswer, Readiness, Sources, serve};
+use truemirror::metrics::Metrics;
+use truemirror::wire::mirror_rpc::{
+    DescribedMirror, DescribedMirrorPartition, DescribedMirrorTopic,
+};
+
+/// An endpoint that shows `status` until the set is dropped.
+async fn served(
+    status: Status,
+    peers: Vec<PeerAnswer>,
+    access: Access,
+) -> (JoinSet<()>, SocketAddr) {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let addr = listener.local_addr().unwrap();
+    let sources = Sources {
+        metrics: Metrics::new("1").unwrap(),
+        refresh: Arc::new(|| ()),
+        readiness: Arc::new(Readiness::default),
+        status: Arc::new(move || status.clone()),
+        peers: Arc::new(move || Box::pin(std::future::ready(peers.clone()))),
+    };
+    let mut server = JoinSet::new();
+    server.spawn(serve(listener, sources, access, CancellationToken::new()));
+    (server, addr)
+}
+
+async fn opened(status: Status, access: Access, hash: &str) -> String {
+    let (_server, addr) = served(status, Vec::new(), access).await;
+    document(&format!("http://{addr}/{hash}")).await
+}
+
+fn cluster(reachable: bool) -> ClusterStatus {
+    ClusterStatus {
+        bootstrap_servers: vec!["kafka.example.org:9092".to_owned()],
+        cluster_id: None,
+        reachable,
+        last_contact_seconds: Some(if reachable { 0.2 } else { 125.0 }),
+        last_error: (!reachable).then(|| "connection refused".to_owned()),
+    }
+}
+
+/// A mirror of topics with ten partitions each, all of them well.
+fn healthy(partitions: i32) -> Status {
+    let one = |index: i32| PartitionStatus {
+        source_last_stable_offset: Some(40_018),
+        destination_high_watermark: Some(40_018),
+        lag_records: Some(0),
+        lag_seconds: Some(0.4),
+        undecided_records: Some(0),
+        ..PartitionStatus::new(
+            format!("orders-{}", index / 10).into(),
+            index % 10,
+            PartitionState::Mirroring,
+        )
+    };
+    let member = MemberStatus {
+        sidecar: "us-1".to_owned(),
+        broker_id: None,
+        address: "us-1:9494".to_owned(),
+        version: "1".to_owned(),
+        config_differs: false,
+    };
+    Status {
+        version: "1".to_owned(),
+        sidecar: "us-1".to_owned(),
+        group: GroupStatus {
+            id: "truemirror".to_owned(),
+            generation: 1,
+            members: vec![member],
+            may_decide: true,
+        },
+        destination: cluster(true),
+        mirrors: vec![MirrorStatus {
+            name: "eu-to-us".to_owned(),
+            source: cluster(true),
+            partitions: (0..partitions).map(one).collect(),
+            ..MirrorStatus::default()
+        }],
+        ..Status::default()
+    }
+}
+
+#[tokio::test]
+async fn a_healthy_mirror_is_said_in_the_first_line() {
+    let mut status = healthy(312);
+    status.mirrors[0].partitions[7].lag_records = Some(1_204);
+    let page = opened(status, Access::default(), "#topic=ORDERS-3").await;
+    assert_eq!(
+        text(&page, "headline"),
+        "312 of 312 partitions mirror. If the source died now, 1,204 records (0.4 s) would be missing."
+    );
+    assert!(page.contains(r#"<p class="quiet">Nothing.</p>"#), "{page}");
+    // orders-3, orders-30 and the two of orders-31.
+    assert!(
+        text(&page, "summary").starts_with("22 partitions of 312: 22 MIRRORING; lag 0 records")
+    );
+    assert!(
+        page.contains("Lag of eu-to-us, last 6 h: 1,204 records (0.4 s) now"),
+        "{page}"
+    );
+}
+
+#[tokio::test]
+async fn names_and_reasons_are_text_whatever_they_contain() {
+    let markup = "<img src=x onerror=alert(1)><b>'\"&amp;`x`</b>";
+    let shown = "&lt;img src=x onerror=alert(1)&gt;&lt;b&gt;'\"&amp;amp;`x`&lt;/b&gt;";
+    let mut status = healthy(2);
+    let mirror = &mut status.mirrors[0];
+    mirror.jobs = vec![JobStatus {
+        last_error: Some(format!("group {markup}")),
+        ..JobStatus::new(JobName::Groups)
+    }];
+    let failed = &mut mirror.partitions[1];
+    failed.topic = markup.into();
+    failed.state = PartitionState::Failed;
+    failed.permanent = true;
+    failed.lag_records = None;
+    failed.reason = Some(format!(
+        "source and destination differ at offset 17: {markup}"
+    ));
+    let held = HeldTopic {
+        topic: markup.into(),
+        restored_configs: vec![(markup.into(), Some(markup.into()))],
+        write_denied: true,
+    };
+    let recorded = RecordedMirror {
+        held: vec![held],
+        ..RecordedMirror::default()
+    };
+    status.recorded = BTreeMap::from([("eu-to-us".to_owned(), recorded)]);
+    let page = opened(status, Access::default(), "#state=FAILED").await;
+    assert_eq!(
+        text(&page, "headline"),
+        "1 of 2 partitions mirror; 1 FAILED. If the source died now, an unknown number of records would be missing."
+    );
+    for words in [
+        &format!("<b>{shown}: 1 partition FAILED</b>"),
+        &format!("differ at offset 17: {shown}"),
+        &format!("Mirror eu-to-us, groups: group {shown}"),
+        "stop that program, then mirror the topic again",
+        "not tried again until truemirror recover --mirror eu-to-us --topics '",
+        &format!("{shown}={shown}"),
+    ] {
+        assert!(page.contains(words), "{words} in {page}");
+    }
+    assert!(!page.contains("<img"), "{page}");
+}
+
+#[tokio::test]
+async fn a_rescue_that_waits_for_a_right_gets_no_advice_to_delete() {
+    let mut status = healthy(1);
+    let failed = &mut status.mirrors[0].partitions[0];
+    failed.state = PartitionState::Failed;
+    failed.permanent = true;
+    failed.reason = Some(
+        "source and destination differ at offset 17; truemirror waits at an obstacle: grant Create"
+            .to_owned(),
+    );
+    let page = opened(status, Access::default(), "").await;
+    for words in [
+        "Remedy: </b>remove this obstacle",
+        "Retry: no command is needed",
+    ] {
+        assert!(page.contains(words), "{words} in {page}");
+    }
+    // The page also carries the text of the manual, which it does not show.
+    assert!(!page.contains("<pre>kafka-topics.sh"), "{page}");
+}
+
+#[tokio::test]
+async fn a_dead_source_is_said_with_the_remedy() {
+    let mut status = healthy(10);
+    let mirror = &mut status.mirrors[0];
+    mirror.source = cluster(false);
+    mirror.partitions[3].lag_records = Some(500);
+    for partition in &mut mirror.partitions {
+        partition.lag_seconds = Some(125.0);
+    }
+    let page = opened(status, Access::default(), "").await;
+    assert_eq!(
+        text(&page, "headline"),
+        "0 of 10 partitions mirror: the source does not answer. If you failed over now, records written in the last 2m 5s would be missing (at least 500)."
+    );
+    for words in [
+        "Mirror eu-to-us: the source has not answered for 2m 5s: connection refused.",
+        "<code>truemirror stop --mirror eu-to-us --all</code>",
+    ] {
+        assert!(page.contains(words), "{words} in {page}");
+    }
+}
+
+#[tokio::test]
+async fn an_unknown_lag_is_unknown_and_no_zero() {
+    let mut status = healthy(3);
+    let mirror = &mut status.mirrors[0];
+    mirror.partitions[2].lag_records = None;
+    mirror.elsewhere = vec![RecordedPartition {
+        topic: "orders-1".into(),
+        partition: 0,
+        state: PartitionState::Mirroring,
+        reason: None,
+    }];
+    let page = opened(status, Access::default(), "#partition=eu-to-us/orders-0/2").await;
+    assert_eq!(
+        text(&page, "headline"),
+        "3 of 4 partitions mirror: no process answers for the rest. If the source died now, an unknown number of records would be missing."
+    );
+    assert!(page.contains("<dt>Lag</dt><dd>unknown</dd>"), "{page}");
+}
+
+#[tokio::test]
+async fn the_loss_with_a_silent_source_is_a_time() {
+    let mut status = healthy(1);
+    status.mirrors[0].source = cluster(false);
+    status.mirrors[0].partitions[0].lag_seconds = Some(300.0);
+    let page = opened(status, Access::default(), "").await;
+    let loss = "If you failed over now, records written in the last 5m would be missing.";
+    assert!(text(&page, "headline").ends_with(loss), "{page}");
+}
+
+#[tokio::test]
+async fn the_first_line_has_the_figures_of_other_processes() {
+    let answer = |sidecar: &str, source_reachable| {
+        let partition = DescribedMirrorPartition {
+            state_value: "MIRRORING".into(),
+            lag: 600,
+            sidecar: Some(sidecar.into()),
+            ..Default::default()
+        };
+        let topic = DescribedMirrorTopic {
+            topic_name: sidecar.into(),
+            partitions: vec![partition],
+            ..Default::default()
+        };
+        let mirror = DescribedMirror {
+            mirror_name: "eu-to-us".into(),
+            topics: vec![topic],
+            source_reachable,
+            ..Default::default()
+        };
+        PeerAnswer {
+            sidecar: sidecar.into(),
+            mirrors: Ok(vec![mirror]),
+        }
+    };
+    let dead = PeerAnswer {
+        sidecar: "us-4".into(),
+        mirrors: Err("connection refused".to_owned()),
+    };
+    let peers = vec![answer("us-2", true), answer("us-3", false), dead];
+    let mut status = healthy(2);
+    let members = &mut status.group.members;
+    for peer in &peers {
+        members.push(MemberStatus {
+            sidecar: peer.sidecar.to_string(),
+            ..members[0].clone()
+        });
+    }
+    let (_server, addr) = served(status, peers, Access::default()).await;
+    let page = document(&format!("http://{addr}/")).await;
+    assert_eq!(
+        text(&page, "headline"),
+        "3 of 4 partitions mirror: the source does not answer. If you failed over now, at least 1,200 records would be missing."
+    );
+    for words in [
+        "the source does not answer process us-3.",
+        "Process us-4 does not answer: connection refused.",
+    ] {
+        assert!(page.contains(words), "{words} in {page}");
+    }
+}
+
+#[tokio::test]
+async fn five_thousand_partitions_are_few_elements() {
+    let page = opened(healthy(5_000), Access::default(), "").await;
+    assert!(text(&page, "headline").starts_with("5,000 of 5,000 partitions mirror."));
+    let elements = page.matches("</").count();
+    assert!(elements < 2_000, "{elements}");
+
+    // The page asks for this every few seconds.
+    let (_server, addr) = served(healthy(5_000), Vec::new(), Access::default()).await;
+    let begun = Instant::now();
+    let mut stream = TcpStream::connect(addr).await.unwrap();
+    let request = b"GET /api/v1/status HTTP/1.1\r\nHost: x\r\nAccept-Encoding: gzip\r\nConnection: close\r\n\r\n";
+    stream.write_all(request).await.unwrap();
+    let mut answer = Vec::new();
+    stream.read_to_end(&mut answer).await.unwrap();
+    eprintln!(
+        "5,000 partitions: {} bytes in {:?}",
+        answer.len(),
+        begun.elapsed()
+    );
+    assert!(answer.len() < 500_000, "{}", answer.len());
+}
+
+#[tokio::test]
+async fn the_page_asks_for_the_token() {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(file.path(), "secret\n").unwrap();
+    let token = BearerToken::new(&SecretSource::File(file.path().to_owned())).unwrap();
+    let access = Access {
+        token: Some(token),
+        ..Access::default()
+    };
+    let page = opened(healthy(1), access, "").await;
+    assert!(page.contains(r#"<form id="login">"#), "{page}");
+    assert!(!page.contains("eu-to-us</"), "{page}");
+}
