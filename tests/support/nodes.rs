@@ -46,6 +46,9 @@ impl Installation {
     /// Arguments of `java` for a node: `kafka.Kafka`, or ZooKeeper's class.
     pub fn node_args(&self, class: &str, properties: &Path, heap_mib: u32) -> Vec<String> {
         let mut args = self.jvm_args(heap_mib);
+        // The archive lacks the classes that the first requests load. Their verification costs processor time.
+        args.push("-XX:+UnlockDiagnosticVMOptions".into());
+        args.push("-XX:-BytecodeVerificationRemote".into());
         args.push(format!(
             "-XX:SharedArchiveFile={}",
             self.directory.join("broker.jsa").display()

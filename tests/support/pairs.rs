@@ -46,7 +46,7 @@ impl<const N: usize> Kind<N> {
         // Whoever has a turn needs a slot to get on: nobody may wait for a turn with a slot in hand.
         slots::give_back();
         let turn = self.turns.acquire().await.unwrap();
-        slots::take().await;
+        slots::take_next().await;
         let idle = self.idle().pop();
         let clusters = match idle {
             Some(clusters) => clusters,

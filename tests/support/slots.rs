@@ -57,6 +57,16 @@ impl Drop for Slot {
 
 /// Waits for a slot, unless this test has one.
 pub async fn take() {
+    // Only the first test of this queue waits at the semaphore.
+    static QUEUE: Semaphore = Semaphore::const_new(1);
+    if MINE.with_borrow(Option::is_none) {
+        let _first = QUEUE.acquire().await.unwrap();
+        take_next().await;
+    }
+}
+
+/// The same ahead of the queue, for a test that holds clusters for which other tests wait.
+pub async fn take_next() {
     if MINE.with_borrow(Option::is_some) {
         return;
     }
