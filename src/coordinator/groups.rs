@@ -5,9 +5,7 @@ use std::sync::Arc;
 
 use super::handle::{Handle, Unavailable};
 use super::model::ReadModel;
-use crate::domain::shard::Draft;
 use crate::domain::state_topic::group_records::{Ends, GroupKey, GroupRecords, GroupValue};
-use crate::domain::state_topic::route;
 use crate::domain::state_topic::state::PartitionState;
 use crate::domain::types::TopicId;
 
@@ -59,46 +57,36 @@ impl ReadModel {
 }
 
 impl Handle {
-    async fn ask_about_groups<T: Send + 'static>(
-        &self,
-        mirror: &Arc<str>,
-        act: impl FnOnce(&mut Draft<'_>, &Arc<str>) -> T + Send + 'static,
-    ) -> Result<T, Unavailable> {
-        let name = Arc::clone(mirror);
-        let place = |count| route::of_mirror(mirror, count);
-        self.ask(place, move |draft| act(draft, &name)).await
-    }
-
     /// All records of the mirror about groups. The answer gives the right to decide by them.
     pub(crate) async fn group_records(
         &self,
         mirror: &Arc<str>,
     ) -> Result<GroupRecords, Unavailable> {
-        self.ask_about_groups(mirror, |draft, mirror| draft.group_records(mirror))
+        self.decide(mirror, |draft, mirror| draft.group_records(mirror))
             .await
     }
 
-    /// See [`Draft::write_groups`].
+    /// See `Draft::write_groups`.
     pub(crate) async fn write_groups(
         &self,
         mirror: &Arc<str>,
         inherited: BTreeMap<Arc<str>, Ends>,
         changes: Vec<(GroupKey, Option<GroupValue>)>,
     ) -> Result<bool, Unavailable> {
-        self.ask_about_groups(mirror, move |draft, mirror| {
+        self.decide(mirror, move |draft, mirror| {
             draft.write_groups(mirror, &inherited, changes)
         })
         .await
     }
 
-    /// See [`Draft::inherit_commits`].
+    /// See `Draft::inherit_commits`.
     pub(crate) async fn inherit_commits(
         &self,
         mirror: &Arc<str>,
         topic: Arc<str>,
         ends: Ends,
     ) -> Result<(), Unavailable> {
-        self.ask_about_groups(mirror, move |draft, mirror| {
+        self.decide(mirror, move |draft, mirror| {
             draft.inherit_commits(mirror, &topic, &ends);
         })
         .await

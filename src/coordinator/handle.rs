@@ -17,7 +17,9 @@ use crate::domain::shard::{Draft, Refusal, TopicChange};
 use crate::domain::state_topic::route;
 #[cfg(test)]
 use crate::domain::state_topic::values::StateRecord;
-use crate::domain::state_topic::values::{LastMirrorEpochsValue, PartitionValue, TopicValue};
+use crate::domain::state_topic::values::{
+    Addition, LastMirrorEpochsValue, PartitionValue, TopicValue,
+};
 use crate::domain::topics::desired::Wanted;
 use crate::domain::types::TopicId;
 use crate::kafka::connect::Address;
@@ -61,7 +63,7 @@ pub(super) struct Seat {
     pub(super) gaps: u64,
 }
 
-/// Reads and changes states of mirrors. Cheap to clone.
+/// Reads and changes states of mirrors. Cheap to clone. After [`Unavailable`], the caller retries.
 #[derive(Clone)]
 pub struct Handle {
     pub(super) seats: watch::Receiver<Arc<BTreeMap<i32, Seat>>>,
@@ -110,7 +112,8 @@ impl Handle {
             .count()
     }
 
-    pub(super) async fn ask<T: Send + 'static>(
+    /// Runs `act` in the actor of a state partition of this process. `place` gets the number of state partitions.
+    pub(super) async fn submit<T: Send + 'static>(
         &self,
         place: impl FnOnce(i32) -> i32 + Send,
         act: impl FnOnce(&mut Draft<'_>) -> T + Send + 'static,
@@ -136,6 +139,17 @@ impl Handle {
             mpsc::error::TrySendError::Closed(_) => Unavailable::NoCoordinator,
         })?;
         answered.await.map_err(|_| Unavailable::Loading)
+    }
+
+    /// Runs `act` in the actor that has the record of the mirror, and returns when its records are in the log.
+    pub(super) async fn decide<T: Send + 'static>(
+        &self,
+        mirror: &Arc<str>,
+        act: impl FnOnce(&mut Draft<'_>, &Arc<str>) -> T + Send + 'static,
+    ) -> Result<T, Unavailable> {
+        let name = Arc::clone(mirror);
+        let place = |count| route::of_mirror(mirror, count);
+        self.submit(place, move |draft| act(draft, &name)).await
     }
 
     /// The address of the coordinator of a state partition, if it is another process.
@@ -199,9 +213,6 @@ impl Handle {
     }
 
     /// Changes the desired state of topics, each independently. True if the state is new. See [`Draft::change_topic`].
-    ///
-    /// # Errors
-    /// See [`Unavailable`].
     pub async fn change_topics(
         &self,
         mirror: Arc<str>,
@@ -210,40 +221,31 @@ impl Handle {
         seen_offset: Option<i64>,
         dry_run: bool,
     ) -> Result<Vec<Result<bool, Refusal>>, Unavailable> {
-        let name = Arc::clone(&mirror);
-        self.ask(
-            move |count| route::of_mirror(&name, count),
-            move |draft| {
-                let each = topics.iter().map(|topic| {
-                    if !dry_run {
-                        return draft.change_topic(&mirror, topic, change, seen_offset);
-                    }
-                    let wanted = draft.would_change_topic(&mirror, topic, change, seen_offset)?;
-                    let known = draft.topic(&mirror, topic).map(|topic| topic.desired);
-                    Ok(known != Some(wanted))
-                });
-                each.collect()
-            },
-        )
+        self.decide(&mirror, move |draft, mirror| {
+            let each = topics.iter().map(|topic| {
+                if !dry_run {
+                    return draft.change_topic(mirror, topic, change, seen_offset);
+                }
+                let wanted = draft.would_change_topic(mirror, topic, change, seen_offset)?;
+                let known = draft.topic(mirror, topic).map(|topic| topic.desired);
+                Ok(known != Some(wanted))
+            });
+            each.collect()
+        })
         .await
     }
 
     /// Starts the deletion of a mirror.
-    ///
-    /// # Errors
-    /// See [`Unavailable`].
     pub async fn delete_mirror(
         &self,
         mirror: Arc<str>,
         dry_run: bool,
     ) -> Result<Result<(), Refusal>, Unavailable> {
         let acls = self.model.copied_acls(&mirror).len();
-        let (name, place) = (Arc::clone(&mirror), Arc::clone(&mirror));
         let outcome = self
-            .ask(
-                move |count| route::of_mirror(&place, count),
-                move |draft| draft.delete_mirror(&name, dry_run),
-            )
+            .decide(&mirror, move |draft, mirror| {
+                draft.delete_mirror(mirror, dry_run)
+            })
             .await;
         if acls > 0 && !dry_run && outcome == Ok(Ok(())) {
             info!(%mirror, acls, "mirror deleted; its copied ACLs stay at the destination");
@@ -252,198 +254,134 @@ impl Handle {
     }
 
     /// The recorded ACLs of a mirror that this process coordinates.
-    ///
-    /// # Errors
-    /// See [`Unavailable`].
     pub async fn copied_acls_here(
         &self,
         mirror: Arc<str>,
     ) -> Result<BTreeSet<AclRule>, Unavailable> {
-        let name = Arc::clone(&mirror);
-        self.ask(
-            move |count| route::of_mirror(&name, count),
-            move |draft| draft.copied_acls(&mirror),
-        )
-        .await
+        self.decide(&mirror, move |draft, mirror| draft.copied_acls(mirror))
+            .await
     }
 
     /// Records ACLs as the mirror's before it creates them. See [`Draft::own_acls`].
-    ///
-    /// # Errors
-    /// See [`Unavailable`].
     pub async fn own_acls(
         &self,
         mirror: Arc<str>,
         rules: Vec<AclRule>,
         time_ms: i64,
     ) -> Result<Result<(), Refusal>, Unavailable> {
-        let name = Arc::clone(&mirror);
-        self.ask(
-            move |count| route::of_mirror(&name, count),
-            move |draft| draft.own_acls(&mirror, rules, time_ms),
-        )
+        self.decide(&mirror, move |draft, mirror| {
+            draft.own_acls(mirror, rules, time_ms)
+        })
         .await
     }
 
     /// Removes the records of a mirror's ACLs.
-    ///
-    /// # Errors
-    /// See [`Unavailable`].
     pub async fn forget_acls(
         &self,
         mirror: Arc<str>,
         rules: Vec<AclRule>,
     ) -> Result<(), Unavailable> {
-        let name = Arc::clone(&mirror);
-        self.ask(
-            move |count| route::of_mirror(&name, count),
-            move |draft| draft.forget_acls(&mirror, rules),
-        )
+        self.decide(&mirror, move |draft, mirror| {
+            draft.forget_acls(mirror, rules)
+        })
         .await
     }
 
     /// Records the ACLs that deny Write to topics as ours, and returns the topics with a record. See [`Draft::own_denials`].
-    ///
-    /// # Errors
-    /// See [`Unavailable`].
     pub async fn own_denials(
         &self,
         mirror: Arc<str>,
         topics: Vec<Arc<str>>,
     ) -> Result<BTreeSet<Arc<str>>, Unavailable> {
-        let name = Arc::clone(&mirror);
-        self.ask(
-            move |count| route::of_mirror(&name, count),
-            move |draft| draft.own_denials(&mirror, topics),
-        )
+        self.decide(&mirror, move |draft, mirror| {
+            draft.own_denials(mirror, topics)
+        })
         .await
     }
 
     /// Removes the records of ACLs that deny Write to topics.
-    ///
-    /// # Errors
-    /// See [`Unavailable`].
     pub async fn forget_denials(
         &self,
         mirror: Arc<str>,
         topics: Vec<Arc<str>>,
     ) -> Result<(), Unavailable> {
-        let name = Arc::clone(&mirror);
-        self.ask(
-            move |count| route::of_mirror(&name, count),
-            move |draft| draft.forget_denials(&mirror, topics),
-        )
+        self.decide(&mirror, move |draft, mirror| {
+            draft.forget_denials(mirror, topics)
+        })
         .await
     }
 
     /// Records a topic before the mirror works on it.
-    ///
-    /// # Errors
-    /// See [`Unavailable`].
     pub async fn remember_topic(
         &self,
         mirror: Arc<str>,
         topic: Arc<str>,
         value: TopicValue,
     ) -> Result<(), Unavailable> {
-        let name = Arc::clone(&mirror);
-        self.ask(
-            move |count| route::of_mirror(&name, count),
-            move |draft| draft.remember_topic(&mirror, &topic, value),
-        )
+        self.decide(&mirror, move |draft, mirror| {
+            draft.remember_topic(mirror, &topic, value)
+        })
         .await
     }
 
     /// Gives a topic to the mirror, unless the mirror has begun with the topic.
-    ///
-    /// # Errors
-    /// See [`Unavailable`].
     pub async fn begin_topic(&self, mirror: Arc<str>, topic: Arc<str>) -> Result<(), Unavailable> {
-        let name = Arc::clone(&mirror);
-        self.ask(
-            move |count| route::of_mirror(&name, count),
-            move |draft| draft.begin_topic(&mirror, &topic),
-        )
+        self.decide(&mirror, move |draft, mirror| {
+            draft.begin_topic(mirror, &topic)
+        })
         .await
     }
 
     /// Removes the record of a topic that does not belong to the mirror.
-    ///
-    /// # Errors
-    /// See [`Unavailable`].
     pub async fn forget_topic(&self, mirror: Arc<str>, topic: Arc<str>) -> Result<(), Unavailable> {
-        let name = Arc::clone(&mirror);
-        self.ask(
-            move |count| route::of_mirror(&name, count),
-            move |draft| draft.forget_topic(&mirror, &topic),
-        )
+        self.decide(&mirror, move |draft, mirror| {
+            draft.forget_topic(mirror, &topic)
+        })
         .await
     }
 
     /// Records the values that `stop` sets back for held configs, each topic independently. True if the topic is held now. See
     /// [`Draft::renew_restored`].
-    ///
-    /// # Errors
-    /// See [`Unavailable`].
     pub async fn renew_restored(
         &self,
         mirror: Arc<str>,
         topics: Vec<(Arc<str>, Vec<Wanted>)>,
     ) -> Result<Vec<bool>, Unavailable> {
-        let name = Arc::clone(&mirror);
-        self.ask(
-            move |count| route::of_mirror(&name, count),
-            move |draft| {
-                let each = topics.into_iter();
-                each.map(|(topic, restored)| draft.renew_restored(&mirror, &topic, restored))
-                    .collect()
-            },
-        )
+        self.decide(&mirror, move |draft, mirror| {
+            let each = topics.into_iter();
+            each.map(|(topic, restored)| draft.renew_restored(mirror, &topic, restored))
+                .collect()
+        })
         .await
     }
 
     /// The topics that are mirrored and held now. The answer gives the right to change their configs.
-    ///
-    /// # Errors
-    /// See [`Unavailable`].
     pub async fn held_topics(
         &self,
         mirror: Arc<str>,
         topics: Vec<Arc<str>>,
     ) -> Result<BTreeSet<Arc<str>>, Unavailable> {
-        let name = Arc::clone(&mirror);
-        self.ask(
-            move |count| route::of_mirror(&name, count),
-            move |draft| {
-                let held = topics.into_iter();
-                held.filter(|topic| draft.topic(&mirror, topic).is_some_and(TopicValue::is_held))
-                    .collect()
-            },
-        )
+        self.decide(&mirror, move |draft, mirror| {
+            let held = topics.into_iter();
+            held.filter(|topic| draft.topic(mirror, topic).is_some_and(TopicValue::is_held))
+                .collect()
+        })
         .await
     }
 
     /// The record of a topic that this process coordinates. The answer gives the right to decide by it.
-    ///
-    /// # Errors
-    /// See [`Unavailable`].
     pub async fn topic_here(
         &self,
         mirror: Arc<str>,
         topic: Arc<str>,
     ) -> Result<Option<TopicValue>, Unavailable> {
-        let name = Arc::clone(&mirror);
-        self.ask(
-            move |count| route::of_mirror(&name, count),
-            move |draft| draft.topic(&mirror, &topic).cloned(),
-        )
+        self.decide(&mirror, move |draft, mirror| {
+            draft.topic(mirror, &topic).cloned()
+        })
         .await
     }
 
     /// Records the id of a destination topic, with or without the mark that truemirror recreates it. See [`Draft::mark_topic`].
-    ///
-    /// # Errors
-    /// See [`Unavailable`].
     pub async fn mark_topic(
         &self,
         mirror: Arc<str>,
@@ -451,32 +389,23 @@ impl Handle {
         (source_topic_id, destination_topic_id): (TopicId, TopicId),
         recreating: bool,
     ) -> Result<bool, Unavailable> {
-        let name = Arc::clone(&mirror);
-        self.ask(
-            move |count| route::of_mirror(&name, count),
-            move |draft| {
-                let (source, destination) = (source_topic_id, destination_topic_id);
-                draft.mark_topic(&mirror, &topic, source, destination, recreating)
-            },
-        )
+        self.decide(&mirror, move |draft, mirror| {
+            let (source, destination) = (source_topic_id, destination_topic_id);
+            draft.mark_topic(mirror, &topic, source, destination, recreating)
+        })
         .await
     }
 
     /// Records the name of a topic's rescue topic. See [`Draft::name_rescue_topic`].
-    ///
-    /// # Errors
-    /// See [`Unavailable`].
     pub async fn name_rescue_topic(
         &self,
         mirror: Arc<str>,
         topic: Arc<str>,
         rescue_topic: Option<Arc<str>>,
     ) -> Result<(), Unavailable> {
-        let name = Arc::clone(&mirror);
-        self.ask(
-            move |count| route::of_mirror(&name, count),
-            move |draft| draft.name_rescue_topic(&mirror, &topic, rescue_topic),
-        )
+        self.decide(&mirror, move |draft, mirror| {
+            draft.name_rescue_topic(mirror, &topic, rescue_topic)
+        })
         .await
     }
 
@@ -486,18 +415,13 @@ impl Handle {
         mirror: Arc<str>,
         topic: Arc<str>,
     ) -> Result<(), Unavailable> {
-        let name = Arc::clone(&mirror);
-        self.ask(
-            move |count| route::of_mirror(&name, count),
-            move |draft| draft.close_rescue(&mirror, &topic),
-        )
+        self.decide(&mirror, move |draft, mirror| {
+            draft.close_rescue(mirror, &topic)
+        })
         .await
     }
 
     /// Records the source cluster id at the first contact, or the id that an operator confirmed, and the fingerprint of the configuration.
-    ///
-    /// # Errors
-    /// See [`Unavailable`].
     pub async fn remember_mirror(
         &self,
         mirror: Arc<str>,
@@ -505,11 +429,52 @@ impl Handle {
         confirmed: bool,
         fingerprint: i64,
     ) -> Result<(), Unavailable> {
-        let name = Arc::clone(&mirror);
-        self.ask(
-            move |count| route::of_mirror(&name, count),
-            move |draft| draft.remember_mirror(&mirror, &source_cluster_id, confirmed, fingerprint),
-        )
+        self.decide(&mirror, move |draft, mirror| {
+            draft.remember_mirror(mirror, &source_cluster_id, confirmed, fingerprint)
+        })
+        .await
+    }
+
+    /// Stops topics, each independently. See `Draft::stop_topic`.
+    pub(crate) async fn stop_topics(
+        &self,
+        mirror: Arc<str>,
+        topics: Vec<(Arc<str>, Option<Addition>)>,
+        seen_offset: Option<i64>,
+        dry_run: bool,
+    ) -> Result<Vec<Result<(), Refusal>>, Unavailable> {
+        self.decide(&mirror, move |draft, mirror| {
+            let each = topics.iter().map(|(topic, addition)| {
+                draft.stop_topic(mirror, topic, *addition, (seen_offset, dry_run))
+            });
+            each.collect()
+        })
+        .await
+    }
+
+    /// Records an unknown topic as stopped. See `Draft::leave_topic`.
+    pub(crate) async fn leave_topic(
+        &self,
+        mirror: Arc<str>,
+        topic: Arc<str>,
+    ) -> Result<bool, Unavailable> {
+        self.decide(&mirror, move |draft, mirror| {
+            draft.leave_topic(mirror, &topic)
+        })
+        .await
+    }
+
+    /// Ends the wait of stops for new partitions. See `Draft::end_additions`.
+    pub(crate) async fn end_additions(
+        &self,
+        mirror: Arc<str>,
+        topics: Vec<(Arc<str>, bool)>,
+    ) -> Result<(), Unavailable> {
+        self.decide(&mirror, move |draft, mirror| {
+            for (topic, exists) in &topics {
+                draft.end_additions(mirror, topic, *exists);
+            }
+        })
         .await
     }
 }

@@ -12,7 +12,7 @@ use crate::domain::state_topic::values::StateRecord;
 use crate::domain::types::{TopicId, TopicPartition};
 use crate::kafka::append::{Appended, LogAppender, Standing};
 use crate::kafka::cluster::{Cluster, ClusterError, Lane, Topics};
-use crate::kafka::offsets::{OffsetKind, list_offsets};
+use crate::kafka::offsets::{OffsetKind, list_offset};
 use crate::kafka::reader::{ReadError, ReadOptions, VisibleReader};
 use crate::metrics::Metrics;
 use crate::wire::error_code::ErrorCode;
@@ -281,10 +281,13 @@ pub(super) async fn log_start(
 ) -> Option<i64> {
     let (broker, epoch) = cluster.leader(partition)?;
     let connection = cluster.broker(broker, lane).await.ok()?;
-    let parts = [(partition.clone(), epoch)];
-    let answer = list_offsets(&connection, OffsetKind::LogStart, &parts, WRITE_TIMEOUT).await;
-    let (_, listed) = answer.ok()?.into_iter().next()?;
-    Some(listed.ok()?.offset)
+    let listed = list_offset(
+        &connection,
+        OffsetKind::LogStart,
+        (partition, epoch),
+        WRITE_TIMEOUT,
+    );
+    listed.await.ok()?.ok()
 }
 
 /// The state records of a batch with their offsets. Passes records that this version cannot read to `unknown`.

@@ -7,7 +7,7 @@ use super::{ReadResponse, Unavailable, WriteResponse};
 use crate::domain::shard::{PartitionWrite, Refusal, last_mirror};
 use crate::domain::state_topic::state::PartitionState;
 use crate::domain::state_topic::values::{Divergence, MirrorPartition, PartitionValue};
-use crate::domain::types::{LeaderEpoch, TopicId, TopicPartition};
+use crate::domain::types::{LeaderEpoch, TopicId, TopicPartition, by_topic};
 use crate::wire::error_code::ErrorCode;
 use crate::wire::mirror_rpc::{
     ReadMirrorStatesPartition, ReadMirrorStatesPartitionResult, ReadMirrorStatesRequest,
@@ -86,44 +86,41 @@ pub(super) fn write_request(
     incarnation: &Arc<str>,
     writes: &[(MirrorPartition, PartitionWrite)],
 ) -> WriteMirrorStatesRequest {
-    let mut topics: BTreeMap<Arc<str>, Vec<WriteMirrorStatesPartition>> = BTreeMap::new();
-    for (key, write) in writes {
+    let partitions = writes.iter().map(|(key, write)| {
         let last = write.last_mirror;
-        topics
-            .entry(Arc::clone(&key.partition.topic))
-            .or_default()
-            .push(WriteMirrorStatesPartition {
-                partition_index: key.partition.partition,
-                last_mirror_epoch: last.map_or(-1, |last| last.last_mirror_epoch.0),
-                state: write.state.unwrap_or_default().number(),
-                state_epoch: write.expected_state_epoch.unwrap_or(-1),
-                error_message: write.error_message.clone(),
-                last_mirror_offset: last.map_or(-1, |last| last.last_mirror_offset),
-                adopted_below: write.adopted_below.unwrap_or(-1),
-                producer_generation: write.producer_generation.unwrap_or(-1),
-                retry_attempt: write.retry_attempt.unwrap_or(-2),
-                diverged_topic_id: diverged_topic_id(write.divergence),
-                diverged_at: write.divergence.map_or(-1, |found| found.offset),
-                gap_from: write
-                    .doubts
-                    .map_or(-2, |doubts| doubts.gap.map_or(-1, |(from, _)| from)),
-                gap_end: write
-                    .doubts
-                    .and_then(|doubts| doubts.gap)
-                    .map_or(-1, |(_, end)| end),
-                uncertain_from: write
-                    .doubts
-                    .and_then(|doubts| doubts.uncertain_from)
-                    .unwrap_or(-1),
-                history: write.history.map(Into::into).unwrap_or_default(),
-            });
-    }
+        let partition = WriteMirrorStatesPartition {
+            partition_index: key.partition.partition,
+            last_mirror_epoch: last.map_or(-1, |last| last.last_mirror_epoch.0),
+            state: write.state.unwrap_or_default().number(),
+            state_epoch: write.expected_state_epoch.unwrap_or(-1),
+            error_message: write.error_message.clone(),
+            last_mirror_offset: last.map_or(-1, |last| last.last_mirror_offset),
+            adopted_below: write.adopted_below.unwrap_or(-1),
+            producer_generation: write.producer_generation.unwrap_or(-1),
+            retry_attempt: write.retry_attempt.unwrap_or(-2),
+            diverged_topic_id: diverged_topic_id(write.divergence),
+            diverged_at: write.divergence.map_or(-1, |found| found.offset),
+            gap_from: write
+                .doubts
+                .map_or(-2, |doubts| doubts.gap.map_or(-1, |(from, _)| from)),
+            gap_end: write
+                .doubts
+                .and_then(|doubts| doubts.gap)
+                .map_or(-1, |(_, end)| end),
+            uncertain_from: write
+                .doubts
+                .and_then(|doubts| doubts.uncertain_from)
+                .unwrap_or(-1),
+            history: write.history.map(Into::into).unwrap_or_default(),
+        };
+        (&key.partition, partition)
+    });
     WriteMirrorStatesRequest {
         mirror_name: Arc::clone(mirror),
-        topics: topics
-            .into_iter()
-            .map(|(name, partitions)| WriteMirrorStatesTopic { name, partitions })
-            .collect(),
+        topics: by_topic(partitions, |name, partitions| WriteMirrorStatesTopic {
+            name,
+            partitions,
+        }),
         stopped_topics: Vec::new(),
         incarnation: Arc::clone(incarnation),
     }
@@ -136,10 +133,7 @@ pub(super) fn write_answers(
     let mut answers = BTreeMap::new();
     for topic in response.topics {
         for one in topic.partitions {
-            let partition = TopicPartition {
-                topic: Arc::clone(&topic.name),
-                partition: one.partition_index,
-            };
+            let partition = TopicPartition::of(&topic.name, one.partition_index);
             let answer = if one.error_code.is_none() {
                 Ok(Ok(one.state_epoch))
             } else {
@@ -153,21 +147,19 @@ pub(super) fn write_answers(
 
 /// A read request for partitions of one mirror.
 pub(super) fn read_request(mirror: &Arc<str>, keys: &[MirrorPartition]) -> ReadMirrorStatesRequest {
-    let mut topics: BTreeMap<Arc<str>, Vec<ReadMirrorStatesPartition>> = BTreeMap::new();
-    for key in keys {
-        topics
-            .entry(Arc::clone(&key.partition.topic))
-            .or_default()
-            .push(ReadMirrorStatesPartition {
-                partition_index: key.partition.partition,
-            });
-    }
+    let partitions = keys.iter().map(|key| {
+        let partition_index = key.partition.partition;
+        (
+            &key.partition,
+            ReadMirrorStatesPartition { partition_index },
+        )
+    });
     ReadMirrorStatesRequest {
         mirror_name: Arc::clone(mirror),
-        topics: topics
-            .into_iter()
-            .map(|(name, partitions)| ReadMirrorStatesTopic { name, partitions })
-            .collect(),
+        topics: by_topic(partitions, |name, partitions| ReadMirrorStatesTopic {
+            name,
+            partitions,
+        }),
     }
 }
 
@@ -178,10 +170,7 @@ pub(super) fn read_answers(
     let mut answers = BTreeMap::new();
     for topic in response.topics {
         for one in topic.partitions {
-            let partition = TopicPartition {
-                topic: Arc::clone(&topic.name),
-                partition: one.partition_index,
-            };
+            let partition = TopicPartition::of(&topic.name, one.partition_index);
             answers.insert(partition, read_answer(one));
         }
     }

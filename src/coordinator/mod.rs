@@ -34,7 +34,6 @@ pub mod messages;
 mod model;
 mod partitions;
 mod sharing;
-mod stops;
 mod tail;
 mod topic;
 mod upstream;
@@ -410,10 +409,7 @@ impl Coordinators {
 
     fn actor(&self, id: TopicId, index: i32, jobs: mpsc::Receiver<Job>, gaps: u64) -> Actor {
         let parts = &self.parts;
-        let partition = TopicPartition {
-            topic: Arc::clone(&parts.topic.name),
-            partition: index,
-        };
+        let partition = TopicPartition::of(&parts.topic.name, index);
         let loaded = self.loaded.clone();
         let group = parts.group.clone();
         Actor {

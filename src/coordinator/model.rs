@@ -58,7 +58,7 @@ impl Followed {
     }
 }
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 struct Inner {
     shards: RwLock<Vec<Followed>>,
     version: watch::Sender<u64>,
@@ -67,20 +67,9 @@ struct Inner {
 /// The read model. Cheap to clone; all clones show the same.
 ///
 /// Memory: as the [`Shard`]s in it.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub struct ReadModel {
     inner: Arc<Inner>,
-}
-
-impl Default for ReadModel {
-    fn default() -> Self {
-        Self {
-            inner: Arc::new(Inner {
-                shards: RwLock::default(),
-                version: watch::Sender::new(0),
-            }),
-        }
-    }
 }
 
 impl ReadModel {
@@ -190,52 +179,44 @@ impl ReadModel {
             .map_or(0, |followed| followed.end)
     }
 
-    fn value<T>(
-        &self,
-        place: impl FnOnce(i32) -> i32,
-        key: &StateKey,
-        pick: impl FnOnce(&StateValue) -> Option<T>,
-    ) -> Option<T> {
+    fn value(&self, place: impl FnOnce(i32) -> i32, key: &StateKey) -> Option<StateValue> {
         let shards = self.read();
         let index = place(i32::try_from(shards.len()).ok()?);
         let followed = shards.get(usize::try_from(index).ok()?)?;
-        followed.shown().get(key).and_then(pick)
+        followed.shown().get(key).cloned()
+    }
+
+    fn of_partition(
+        &self,
+        key: &MirrorPartition,
+        kind: fn(MirrorPartition) -> StateKey,
+    ) -> Option<StateValue> {
+        let place = |count| route::of_partition(&key.mirror, &key.partition, count);
+        self.value(place, &kind(key.clone()))
     }
 
     /// The state of a partition.
     pub fn partition(&self, key: &MirrorPartition) -> Option<PartitionValue> {
-        self.value(
-            |count| route::of_partition(&key.mirror, &key.partition, count),
-            &StateKey::Partition(key.clone()),
-            |value| match value {
-                StateValue::Partition(value) => Some(value.clone()),
-                _ => None,
-            },
-        )
+        match self.of_partition(key, StateKey::Partition)? {
+            StateValue::Partition(value) => Some(value),
+            _ => None,
+        }
     }
 
     /// The offset at which a partition was last stopped.
     pub fn last_mirror(&self, key: &MirrorPartition) -> Option<LastMirrorEpochsValue> {
-        self.value(
-            |count| route::of_partition(&key.mirror, &key.partition, count),
-            &StateKey::LastMirrorEpochs(key.clone()),
-            |value| match value {
-                StateValue::LastMirrorEpochs(value) => Some(*value),
-                _ => None,
-            },
-        )
+        match self.of_partition(key, StateKey::LastMirrorEpochs)? {
+            StateValue::LastMirrorEpochs(value) => Some(value),
+            _ => None,
+        }
     }
 
     /// The last round of a partition.
     pub fn history(&self, key: &MirrorPartition) -> Option<History> {
-        self.value(
-            |count| route::of_partition(&key.mirror, &key.partition, count),
-            &StateKey::History(key.clone()),
-            |value| match value {
-                StateValue::History(value) => Some(*value),
-                _ => None,
-            },
-        )
+        match self.of_partition(key, StateKey::History)? {
+            StateValue::History(value) => Some(value),
+            _ => None,
+        }
     }
 
     /// The records that deleted mirrors have left of a topic, one for each state partition at most.
@@ -267,14 +248,10 @@ impl ReadModel {
             mirror: Arc::clone(mirror),
             topic: Arc::clone(topic),
         };
-        self.value(
-            |count| route::of_mirror(mirror, count),
-            &key,
-            |value| match value {
-                StateValue::Topic(value) => Some(value.clone()),
-                _ => None,
-            },
-        )
+        match self.value(|count| route::of_mirror(mirror, count), &key)? {
+            StateValue::Topic(value) => Some(value),
+            _ => None,
+        }
     }
 
     /// True if an operator deleted the mirror while this process ran, and no process has started it again.
@@ -290,26 +267,18 @@ impl ReadModel {
         let key = StateKey::Mirror {
             mirror: Arc::clone(mirror),
         };
-        self.value(
-            |count| route::of_mirror(mirror, count),
-            &key,
-            |value| match value {
-                StateValue::Mirror(value) => Some(value.clone()),
-                _ => None,
-            },
-        )
+        match self.value(|count| route::of_mirror(mirror, count), &key)? {
+            StateValue::Mirror(value) => Some(value),
+            _ => None,
+        }
     }
 
     /// The coordinator of a state partition.
     pub fn coordinator(&self, place: i32) -> Option<CoordinatorValue> {
-        self.value(
-            |_| place,
-            &StateKey::Coordinator,
-            |value| match value {
-                StateValue::Coordinator(value) => Some(value.clone()),
-                _ => None,
-            },
-        )
+        match self.value(|_| place, &StateKey::Coordinator)? {
+            StateValue::Coordinator(value) => Some(value),
+            _ => None,
+        }
     }
 
     /// All recorded mirrors.
@@ -400,17 +369,13 @@ impl ReadModel {
         if self.topic(mirror, topic).is_some() {
             return None;
         }
-        let shards = self.read();
-        let mut left = shards
-            .iter()
-            .filter_map(|followed| followed.shown().stopped_topic(topic));
-        let is_it = |left: &&StoppedTopicValue| {
+        let is_it = |left: &StoppedTopicValue| {
             // An unknown id can be that of the topic: its records must not be deleted.
             let known = left.destination_topic_id;
             topic_id.is_none_or(|id| known.is_zero() || id == known)
         };
-        let found = left.find(is_it);
-        found.map(|left| Arc::clone(&left.mirror))
+        let found = self.stopped_topics(topic).into_iter().find(is_it);
+        found.map(|left| left.mirror)
     }
 
     /// True if the mirror has this source cluster and is not being deleted.

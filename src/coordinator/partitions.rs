@@ -15,8 +15,8 @@ use crate::domain::state_topic::route;
 use crate::domain::state_topic::values::MirrorPartition;
 use crate::domain::types::TopicPartition;
 use crate::kafka::connect::Address;
-use crate::kafka::peer::PeerError;
 use crate::metrics::StateWrite;
+use crate::wire::schema::Request;
 
 impl Handle {
     /// Calls `act` for each partition at the coordinator of its state, with one request per coordinator. The answers keep the order.
@@ -27,8 +27,7 @@ impl Handle {
     ) -> Vec<Result<T, Unavailable>> {
         let count = self.model.partitions();
         let mut by_place: BTreeMap<i32, Vec<(usize, MirrorPartition, A)>> = BTreeMap::new();
-        let mut answers: Vec<Result<T, Unavailable>> =
-            std::iter::repeat_n(Err(Unavailable::NoCoordinator), asked.len()).collect();
+        let total = asked.len();
         for (at, (key, what)) in asked.into_iter().enumerate() {
             let place = route::of_partition(&key.mirror, &key.partition, count);
             by_place.entry(place).or_default().push((at, key, what));
@@ -42,19 +41,14 @@ impl Handle {
                     each.map(|(_, key, what)| act(draft, key, what))
                         .collect::<Vec<T>>()
                 };
-                let answers: Vec<Result<T, Unavailable>> = match self.ask(|_| place, all).await {
+                let answers: Vec<Result<T, Unavailable>> = match self.submit(|_| place, all).await {
                     Ok(answers) => answers.into_iter().map(Ok).collect(),
                     Err(unavailable) => order.iter().map(|_| Err(unavailable)).collect(),
                 };
                 order.into_iter().zip(answers).collect::<Vec<_>>()
             }
         });
-        for (at, answer) in join_all(requests).await.into_iter().flatten() {
-            if let Some(place) = answers.get_mut(at) {
-                *place = answer;
-            }
-        }
-        answers
+        in_order(total, join_all(requests).await.into_iter().flatten())
     }
 
     /// Writes states of partitions that this process coordinates, each independently, and returns their state epochs.
@@ -108,18 +102,11 @@ impl Handle {
         writes: Vec<(MirrorPartition, PartitionWrite)>,
     ) -> Vec<WriteResponse> {
         let writer = writer(&self.incarnation, generation);
-        let split = self.split(writes, |(key, _)| key);
-        let from_peers = split.there.into_iter().map(|(address, wanted, writes)| {
-            let request = write_request(mirror, &writer, &writes);
-            let peers = Arc::clone(&self.peers);
-            async move {
-                let response = peers.call(&address, &request, PEER_TIMEOUT).await;
-                of_peer(&address, wanted, response.map(write_answers))
-            }
-        });
-        let here = self.write_here_as(generation, split.here);
-        let (here, there) = futures::join!(here, join_all(from_peers));
-        let answers = in_order(split.total, split.order, here, there);
+        let here = |writes| self.write_here_as(generation, writes);
+        let request = |writes: &[_]| write_request(mirror, &writer, writes);
+        let answers = self
+            .dispatch(writes, |(key, _)| key, here, request, write_answers)
+            .await;
         for answer in &answers {
             self.metrics.count_state_write(match answer {
                 Ok(Ok(_)) => StateWrite::Written,
@@ -132,104 +119,76 @@ impl Handle {
 
     /// Reads states of a mirror's partitions from their coordinators.
     pub async fn read(&self, mirror: &Arc<str>, keys: Vec<MirrorPartition>) -> Vec<ReadResponse> {
-        let split = self.split(keys, |key| key);
-        let from_peers = split.there.into_iter().map(|(address, wanted, keys)| {
-            let request = read_request(mirror, &keys);
-            let peers = Arc::clone(&self.peers);
-            async move {
-                let response = peers.call(&address, &request, PEER_TIMEOUT).await;
-                of_peer(&address, wanted, response.map(read_answers))
-            }
-        });
-        let (here, there) = futures::join!(self.read_here(split.here), join_all(from_peers));
-        in_order(split.total, split.order, here, there)
+        let here = |keys| self.read_here(keys);
+        let request = |keys: &[_]| read_request(mirror, keys);
+        self.dispatch(keys, |key| key, here, request, read_answers)
+            .await
     }
 
-    /// Groups requests by coordinator. Leaves out states without a known coordinator.
-    fn split<A>(&self, asked: Vec<A>, key: impl Fn(&A) -> &MirrorPartition) -> Split<A> {
-        let count = self.model.partitions();
-        let mut split = Split {
-            total: asked.len(),
-            order: Vec::new(),
-            here: Vec::new(),
-            there: Vec::new(),
-        };
-        let mut peers: BTreeMap<String, usize> = BTreeMap::new();
-        let seats = self.seats.borrow();
-        for (at, one) in asked.into_iter().enumerate() {
-            let partition = key(&one);
-            let place = route::of_partition(&partition.mirror, &partition.partition, count);
-            let name = partition.partition.clone();
-            if seats.contains_key(&place) {
-                split.order.push(at);
-                split.here.push(one);
+    /// Passes the items of this process to `here`, and sends one request to each other coordinator. The results keep the order.
+    async fn dispatch<A: Send, T: Clone + Send, R: Request, F>(
+        &self,
+        items: Vec<A>,
+        key: fn(&A) -> &MirrorPartition,
+        here: impl FnOnce(Vec<A>) -> F + Send,
+        request: impl Fn(&[A]) -> R + Send,
+        results: fn(R::Response) -> BTreeMap<TopicPartition, Result<T, Unavailable>>,
+    ) -> Vec<Result<T, Unavailable>>
+    where
+        F: Future<Output = Vec<Result<T, Unavailable>>> + Send,
+    {
+        let (total, count) = (items.len(), self.model.partitions());
+        let (mut order, mut local) = (Vec::new(), Vec::new());
+        let mut remote: BTreeMap<Address, (Positions, Vec<A>)> = BTreeMap::new();
+        for (at, item) in items.into_iter().enumerate() {
+            let MirrorPartition { mirror, partition } = key(&item);
+            let place = route::of_partition(mirror, partition, count);
+            if self.seats.borrow().contains_key(&place) {
+                order.push(at);
+                local.push(item);
             } else if let Some(address) = self.elsewhere(place) {
-                let peer = *peers.entry(address.to_string()).or_insert_with(|| {
-                    split.there.push((address, Vec::new(), Vec::new()));
-                    split.there.len() - 1
-                });
-                if let Some((_, wanted, asked)) = split.there.get_mut(peer) {
-                    wanted.push((at, name));
-                    asked.push(one);
-                }
+                let (positions, items) = remote.entry(address).or_default();
+                positions.push((at, partition.clone()));
+                items.push(item);
             }
         }
-        split
-    }
-}
-
-/// Requests by coordinator.
-struct Split<A> {
-    total: usize,
-    /// The original position of each request in `here`.
-    order: Vec<usize>,
-    here: Vec<A>,
-    /// For each peer: its address, the original positions with partitions, and the requests.
-    there: Vec<(Address, Places, Vec<A>)>,
-}
-
-/// The original position of each partition.
-type Places = Vec<(usize, TopicPartition)>;
-
-/// The answers of a peer with their original positions. Leaves out partitions without an answer.
-fn of_peer<T>(
-    address: &Address,
-    wanted: Places,
-    answer: Result<BTreeMap<TopicPartition, Result<T, Unavailable>>, PeerError>,
-) -> Vec<(usize, Result<T, Unavailable>)> {
-    match answer {
-        Ok(mut found) => wanted
-            .into_iter()
-            .filter_map(|(at, partition)| Some((at, found.remove(&partition)?)))
-            .collect(),
-        Err(error) => {
-            debug!(peer = %address, error = %chain(&error), "the coordinator does not answer");
-            // The coordinator may have done the request.
-            let unknown = |(at, _)| (at, Err(Unavailable::Loading));
-            wanted.into_iter().map(unknown).collect()
+        let mut calls = Vec::new();
+        for (address, (positions, items)) in remote {
+            let request = request(&items);
+            calls.push(async move {
+                let response = self.peers.call(&address, &request, PEER_TIMEOUT).await;
+                let mut found = response.map(results).inspect_err(|error| {
+                    debug!(peer = %address, error = %chain(error), "the coordinator does not answer");
+                });
+                let results = positions.into_iter().filter_map(|(at, partition)| match &mut found {
+                    Ok(found) => Some((at, found.remove(&partition)?)),
+                    // The coordinator may have done the request.
+                    Err(_) => Some((at, Err(Unavailable::Loading))),
+                });
+                results.collect::<Vec<_>>()
+            });
         }
+        let (local, remote) = futures::join!(here(local), join_all(calls));
+        let local = order.into_iter().zip(local);
+        in_order(total, local.chain(remote.into_iter().flatten()))
     }
 }
 
-/// All answers in the original order.
+/// The position of each partition among the caller's items.
+type Positions = Vec<(usize, TopicPartition)>;
+
+/// Puts results at their positions. A position without a result has no known coordinator.
 fn in_order<T: Clone>(
     total: usize,
-    order: Vec<usize>,
-    here: Vec<Result<T, Unavailable>>,
-    there: Vec<Vec<(usize, Result<T, Unavailable>)>>,
+    found: impl Iterator<Item = (usize, Result<T, Unavailable>)>,
 ) -> Vec<Result<T, Unavailable>> {
-    let mut answers: Vec<Result<T, Unavailable>> =
-        std::iter::repeat_n(Err(Unavailable::NoCoordinator), total).collect();
-    let all = order
-        .into_iter()
-        .zip(here)
-        .chain(there.into_iter().flatten());
-    for (at, answer) in all {
-        if let Some(place) = answers.get_mut(at) {
-            *place = answer;
+    let mut results = vec![Err(Unavailable::NoCoordinator); total];
+    for (at, result) in found {
+        if let Some(slot) = results.get_mut(at) {
+            *slot = result;
         }
     }
-    answers
+    results
 }
 
 #[cfg(test)]

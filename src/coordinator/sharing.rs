@@ -169,10 +169,7 @@ impl Sharing {
         let mut work = Vec::new();
         let state = self.cluster.leaders();
         for partition in 0..count {
-            let at = TopicPartition {
-                topic: Arc::clone(&self.topic.name),
-                partition,
-            };
+            let at = TopicPartition::of(&self.topic.name, partition);
             let leader = state.leader(&at).map(|(broker, _)| broker);
             work.push((TopicPartition::new(STATE_TOPIC, partition), leader));
         }
@@ -184,10 +181,7 @@ impl Sharing {
             let leaders = mirror.destination.leaders();
             for (topic, entry) in &set.topics {
                 for partition in 0..entry.partitions {
-                    let partition = TopicPartition {
-                        topic: Arc::clone(topic),
-                        partition,
-                    };
+                    let partition = TopicPartition::of(topic, partition);
                     let leader = leaders.leader(&partition).map(|(broker, _)| broker);
                     work.push((partition, leader));
                 }

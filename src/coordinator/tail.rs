@@ -1,6 +1,6 @@
 //! Reads the whole state topic into the read model. Must not write.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 use std::time::Duration;
@@ -72,23 +72,20 @@ impl Tail {
         let read = |partition| (partition, self.model.end(partition));
         let mut positions: BTreeMap<i32, i64> = (0..self.partitions).map(read).collect();
         let mut idle: BTreeMap<BrokerId, Fetcher> = BTreeMap::new();
-        let mut busy: BTreeMap<BrokerId, bool> = BTreeMap::new();
+        let mut busy = BTreeSet::new();
         let mut asked: FuturesUnordered<BoxFuture<'static, Answered>> = FuturesUnordered::new();
         let mut leaders = self.cluster.watch();
         loop {
-            let wanted = self.wanted(&positions);
-            for (broker, wanted) in wanted {
-                if busy.get(&broker).copied().unwrap_or(false) {
-                    continue;
+            for (broker, wanted) in self.wanted(&positions) {
+                if busy.insert(broker) {
+                    let fetcher = idle.remove(&broker).unwrap_or_default();
+                    asked.push(self.ask(broker, fetcher, wanted));
                 }
-                let fetcher = idle.remove(&broker).unwrap_or_default();
-                busy.insert(broker, true);
-                asked.push(self.ask(broker, fetcher, wanted));
             }
             tokio::select! {
                 () = stop.cancelled() => return,
                 Some((broker, fetcher, outcome)) = asked.next(), if !asked.is_empty() => {
-                    busy.insert(broker, false);
+                    busy.remove(&broker);
                     idle.insert(broker, fetcher);
                     match outcome {
                         Ok(outcome) => {
@@ -117,10 +114,7 @@ impl Tail {
             return wanted;
         }
         for (partition, position) in positions {
-            let partition = TopicPartition {
-                topic: Arc::clone(&self.topic),
-                partition: *partition,
-            };
+            let partition = TopicPartition::of(&self.topic, *partition);
             let Some((broker, current_leader_epoch)) = leaders.leader(&partition) else {
                 continue;
             };

@@ -3,6 +3,7 @@
 //! Offsets are plain `i64`. Their names tell the cluster and the bound: `_end` is the next offset (exclusive), `_start` and `_offset` are
 //! inclusive.
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 
@@ -131,11 +132,29 @@ pub struct TopicPartition {
 impl TopicPartition {
     /// The partition `partition` of `topic`.
     pub fn new(topic: &str, partition: i32) -> Self {
-        Self {
-            topic: Arc::from(topic),
-            partition,
-        }
+        Self::of(&Arc::from(topic), partition)
     }
+
+    /// Like [`TopicPartition::new`], without a copy of the name.
+    pub(crate) fn of(topic: &Arc<str>, partition: i32) -> Self {
+        let topic = Arc::clone(topic);
+        Self { topic, partition }
+    }
+}
+
+/// Groups the partitions of a request by topic, in the order of the names.
+pub(crate) fn by_topic<'a, P, T>(
+    partitions: impl Iterator<Item = (&'a TopicPartition, P)>,
+    topic: impl Fn(Arc<str>, Vec<P>) -> T,
+) -> Vec<T> {
+    let mut topics: BTreeMap<&Arc<str>, Vec<P>> = BTreeMap::new();
+    for (name, partition) in partitions {
+        topics.entry(&name.topic).or_default().push(partition);
+    }
+    let topics = topics.into_iter();
+    topics
+        .map(|(name, all)| topic(Arc::clone(name), all))
+        .collect()
 }
 
 impl fmt::Display for TopicPartition {

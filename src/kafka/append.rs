@@ -10,7 +10,7 @@ use tracing::debug;
 
 use super::cluster::{Cluster, Lane};
 use super::connection::Connection;
-use super::offsets::{OffsetKind, describe_producers, list_offsets};
+use super::offsets::{OffsetKind, describe_producers, list_offset};
 use crate::domain::append::{
     AppendConfig, AppendFailure, AppendMachine, Comparison, Effect, EndRead, FillResponse,
     ProducerEntry, Response, Span,
@@ -349,33 +349,18 @@ impl LogAppender {
 
     async fn read_end(&self) -> Option<EndRead> {
         let (leader_epoch, connection) = self.leader().await?;
-        let parts = [(self.partition.clone(), leader_epoch)];
-        // The log end is asked first, and both requests are queued at once. So the high watermark is not older than the log end.
-        let (end, mark) = futures::join!(
-            list_offsets(
-                &connection,
-                OffsetKind::LogEnd,
-                &parts,
-                self.request_timeout
-            ),
-            list_offsets(
-                &connection,
-                OffsetKind::HighWatermark,
-                &parts,
-                self.request_timeout
-            ),
-        );
-        let one = |answer: Result<super::offsets::PerPartition<_>, _>| {
-            let (_, found) = answer.ok()?.into_iter().next()?;
-            found.ok()
-        };
-        let found = one(end).zip(one(mark)).map(
-            |(end, mark): (super::offsets::ListedOffset, super::offsets::ListedOffset)| EndRead {
+        let part = (&self.partition, leader_epoch);
+        let read = |kind| list_offset(&connection, kind, part, self.request_timeout);
+        // The log end is requested first, and both requests are queued at once. So the high watermark is not older than the log end.
+        let found = match futures::join!(read(OffsetKind::LogEnd), read(OffsetKind::HighWatermark))
+        {
+            (Ok(Ok(log_end_offset)), Ok(Ok(high_watermark))) => Some(EndRead {
                 leader_epoch,
-                log_end_offset: end.offset,
-                high_watermark: mark.offset,
-            },
-        );
+                log_end_offset,
+                high_watermark,
+            }),
+            _ => None,
+        };
         if found.is_none() {
             self.cluster.request_refresh();
         }

@@ -161,10 +161,7 @@ impl FetchSession {
         } else {
             name
         };
-        let found = TopicPartition {
-            topic: Arc::clone(topic),
-            partition,
-        };
+        let found = TopicPartition::of(topic, partition);
         self.sent.contains_key(&found).then_some(found)
     }
 }

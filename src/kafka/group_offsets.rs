@@ -23,7 +23,7 @@ use super::connection::{Connection, RequestError};
 use super::offsets::{OffsetKind, list_offsets};
 use super::share_offsets::{alter_share_offsets, fetch_share_offsets, knows_share_groups};
 use crate::domain::groups::{GroupKind, group_kind};
-use crate::domain::types::{BrokerId, LeaderEpoch, TopicPartition};
+use crate::domain::types::{BrokerId, LeaderEpoch, TopicPartition, by_topic};
 use crate::wire::api::admin::text;
 use crate::wire::api::groups::{FindCoordinatorRequest, FindCoordinatorResponse};
 use crate::wire::error_code::ErrorCode;
@@ -395,20 +395,17 @@ pub async fn commit_offsets(
     offsets: &BTreeMap<TopicPartition, Committed>,
     timeout: Duration,
 ) -> Result<Vec<(TopicPartition, ErrorCode)>, RequestError> {
-    let mut topics: Vec<OffsetCommitRequestTopic> = Vec::new();
-    for (name, committed) in offsets {
+    let partitions = offsets.iter().map(|(name, committed)| {
         let partition = OffsetCommitRequestPartition::default()
             .with_partition_index(name.partition)
             .with_committed_offset(committed.offset)
             .with_committed_metadata(Some(text(&committed.metadata)));
-        match topics.last_mut() {
-            Some(last) if last.name.as_str() == &*name.topic => last.partitions.push(partition),
-            _ => {
-                let topic = OffsetCommitRequestTopic::default().with_name(text(&name.topic));
-                topics.push(topic.with_partitions(vec![partition]));
-            }
-        }
-    }
+        (name, partition)
+    });
+    let topics = by_topic(partitions, |name, partitions| {
+        let topic = OffsetCommitRequestTopic::default().with_name(text(&name));
+        topic.with_partitions(partitions)
+    });
     let request = OffsetCommitRequest::default()
         .with_group_id(text(group))
         .with_topics(topics);
@@ -416,10 +413,7 @@ pub async fn commit_offsets(
     let answered = answer.topics.into_iter().flat_map(|topic| {
         let name: Arc<str> = topic.name.as_str().into();
         topic.partitions.into_iter().map(move |partition| {
-            let tp = TopicPartition {
-                topic: Arc::clone(&name),
-                partition: partition.partition_index,
-            };
+            let tp = TopicPartition::of(&name, partition.partition_index);
             (tp, ErrorCode(partition.error_code))
         })
     });

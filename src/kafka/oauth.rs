@@ -78,12 +78,6 @@ enum Kept {
     },
 }
 
-impl fmt::Debug for TokenSource {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("TokenSource").finish_non_exhaustive()
-    }
-}
-
 #[derive(Deserialize)]
 struct Answer {
     access_token: Option<String>,

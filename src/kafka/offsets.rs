@@ -1,12 +1,12 @@
 //! Asks a leader where logs start and end and which producers it knows, and removes old records. Must not find the leader: the
 //! connection must lead to it.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use super::connection::{Connection, RequestError};
-use crate::domain::types::{BrokerId, LeaderEpoch, TopicPartition};
+use crate::domain::types::{BrokerId, LeaderEpoch, TopicPartition, by_topic};
 use crate::wire::api::delete_records::{
     DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic,
 };
@@ -82,28 +82,15 @@ pub struct ListedOffset {
     pub leader_epoch: LeaderEpoch,
 }
 
-fn by_topic<'a, T: 'a, P>(
-    parts: impl IntoIterator<Item = &'a T>,
-    topic: impl Fn(&T) -> &TopicPartition,
-    partition: impl Fn(&T) -> P,
-) -> BTreeMap<Arc<str>, Vec<P>> {
-    let mut topics: BTreeMap<Arc<str>, Vec<P>> = BTreeMap::new();
-    for part in parts {
-        let name = Arc::clone(&topic(part).topic);
-        topics.entry(name).or_default().push(partition(part));
-    }
-    topics
-}
-
-fn in_order_asked<T>(
-    asked: impl IntoIterator<Item = TopicPartition>,
+fn in_order<'a, T>(
+    asked: impl Iterator<Item = &'a TopicPartition>,
     mut answered: HashMap<TopicPartition, Result<T, PartitionError>>,
 ) -> PerPartition<T> {
     let answer = |tp: TopicPartition| {
         let found = answered.remove(&tp).unwrap_or(Err(PartitionError::LeftOut));
         (tp, found)
     };
-    asked.into_iter().map(answer).collect()
+    asked.cloned().map(answer).collect()
 }
 
 fn refused(code: ErrorCode, message: Option<Arc<str>>) -> Result<(), PartitionError> {
@@ -122,31 +109,27 @@ pub async fn list_offsets(
     parts: &[(TopicPartition, LeaderEpoch)],
     timeout: Duration,
 ) -> Result<PerPartition<ListedOffset>, RequestError> {
-    let topics = by_topic(
-        parts,
-        |(tp, _)| tp,
-        |(tp, epoch)| ListOffsetsPartition {
+    let partitions = parts.iter().map(|(tp, epoch)| {
+        let partition = ListOffsetsPartition {
             partition_index: tp.partition,
             current_leader_epoch: *epoch,
             timestamp: kind.timestamp(),
-        },
-    );
+        };
+        (tp, partition)
+    });
     let request = ListOffsetsRequest {
         replica_id: kind.replica_id(),
         isolation_level: kind.isolation_level(),
-        topics: topics
-            .into_iter()
-            .map(|(name, partitions)| ListOffsetsTopic { name, partitions })
-            .collect(),
+        topics: by_topic(partitions, |name, partitions| ListOffsetsTopic {
+            name,
+            partitions,
+        }),
     };
     let response = connection.call(&request, timeout).await?;
     let mut answered = HashMap::new();
     for topic in response.topics {
         for partition in topic.partitions {
-            let tp = TopicPartition {
-                topic: Arc::clone(&topic.name),
-                partition: partition.partition_index,
-            };
+            let tp = TopicPartition::of(&topic.name, partition.partition_index);
             let offset = ListedOffset {
                 offset: partition.offset,
                 leader_epoch: partition.leader_epoch,
@@ -154,10 +137,21 @@ pub async fn list_offsets(
             answered.insert(tp, refused(partition.error_code, None).map(|()| offset));
         }
     }
-    Ok(in_order_asked(
-        parts.iter().map(|(tp, _)| tp.clone()),
-        answered,
-    ))
+    Ok(in_order(parts.iter().map(|(tp, _)| tp), answered))
+}
+
+/// Like [`list_offsets`], for one partition.
+pub(crate) async fn list_offset(
+    connection: &Connection,
+    kind: OffsetKind,
+    (partition, epoch): (&TopicPartition, LeaderEpoch),
+    timeout: Duration,
+) -> Result<Result<i64, PartitionError>, RequestError> {
+    let mut all = list_offsets(connection, kind, &[(partition.clone(), epoch)], timeout).await?;
+    let listed = all
+        .pop()
+        .map_or(Err(PartitionError::LeftOut), |(_, listed)| listed);
+    Ok(listed.map(|listed| listed.offset))
 }
 
 /// Asks which producers the logs of the partitions know. Followers answer too, from their own logs, so the connection must lead to
@@ -170,29 +164,23 @@ pub async fn describe_producers(
     parts: &[TopicPartition],
     timeout: Duration,
 ) -> Result<PerPartition<Vec<ProducerState>>, RequestError> {
-    let topics = by_topic(parts, |tp| tp, |tp| tp.partition);
+    let partitions = parts.iter().map(|tp| (tp, tp.partition));
     let request = DescribeProducersRequest {
-        topics: topics
-            .into_iter()
-            .map(|(name, partition_indexes)| TopicRequest {
-                name,
-                partition_indexes,
-            })
-            .collect(),
+        topics: by_topic(partitions, |name, partition_indexes| TopicRequest {
+            name,
+            partition_indexes,
+        }),
     };
     let response = connection.call(&request, timeout).await?;
     let mut answered = HashMap::new();
     for topic in response.topics {
         for partition in topic.partitions {
-            let tp = TopicPartition {
-                topic: Arc::clone(&topic.name),
-                partition: partition.partition_index,
-            };
+            let tp = TopicPartition::of(&topic.name, partition.partition_index);
             let good = refused(partition.error_code, partition.error_message);
             answered.insert(tp, good.map(|()| partition.active_producers));
         }
     }
-    Ok(in_order_asked(parts.iter().cloned(), answered))
+    Ok(in_order(parts.iter(), answered))
 }
 
 /// Raises the log start of each partition to the given offset. Returns the new log starts.
@@ -204,37 +192,30 @@ pub async fn delete_records(
     parts: &[(TopicPartition, i64)],
     timeout: Duration,
 ) -> Result<PerPartition<i64>, RequestError> {
-    let topics = by_topic(
-        parts,
-        |(tp, _)| tp,
-        |(tp, offset)| DeleteRecordsPartition {
+    let partitions = parts.iter().map(|(tp, offset)| {
+        let partition = DeleteRecordsPartition {
             partition_index: tp.partition,
             offset: *offset,
-        },
-    );
+        };
+        (tp, partition)
+    });
     let request = DeleteRecordsRequest {
-        topics: topics
-            .into_iter()
-            .map(|(name, partitions)| DeleteRecordsTopic { name, partitions })
-            .collect(),
+        topics: by_topic(partitions, |name, partitions| DeleteRecordsTopic {
+            name,
+            partitions,
+        }),
         timeout_ms: broker_timeout_ms(timeout),
     };
     let response = connection.call(&request, timeout).await?;
     let mut answered = HashMap::new();
     for topic in response.topics {
         for partition in topic.partitions {
-            let tp = TopicPartition {
-                topic: Arc::clone(&topic.name),
-                partition: partition.partition_index,
-            };
+            let tp = TopicPartition::of(&topic.name, partition.partition_index);
             let good = refused(partition.error_code, None);
             answered.insert(tp, good.map(|()| partition.low_watermark));
         }
     }
-    Ok(in_order_asked(
-        parts.iter().map(|(tp, _)| tp.clone()),
-        answered,
-    ))
+    Ok(in_order(parts.iter().map(|(tp, _)| tp), answered))
 }
 
 /// The time limit that the broker gets: three quarters of ours, so that its timeout error still reaches us.

@@ -15,7 +15,7 @@ use tracing::debug;
 use super::backoff::Backoff;
 use super::cluster::{Cluster, Lane, Topics};
 use super::connection::Connection;
-use super::offsets::{OffsetKind, list_offsets};
+use super::offsets::{OffsetKind, list_offset};
 pub use super::read_error::{ReadError, TransientError, may_pass};
 use crate::domain::records::aborted::Aborted;
 use crate::domain::types::{
@@ -479,11 +479,10 @@ impl VisibleReader {
             .iter_mut()
             .zip([OffsetKind::LogStart, OffsetKind::HighWatermark])
         {
-            let asked = [(self.partition.clone(), epoch)];
-            let listed = list_offsets(connection, kind, &asked, self.options.request_timeout).await;
-            match listed.map(|mut answers| answers.pop()) {
-                Ok(Some((_, Ok(listed)))) => *end = listed.offset,
-                Ok(_) => return Setback::Passing(TransientError::LeftOut),
+            let part = (&self.partition, epoch);
+            match list_offset(connection, kind, part, self.options.request_timeout).await {
+                Ok(Ok(offset)) => *end = offset,
+                Ok(Err(_)) => return Setback::Passing(TransientError::LeftOut),
                 Err(error) => return error.into(),
             }
         }

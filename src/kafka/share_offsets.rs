@@ -13,7 +13,7 @@ use kafka_protocol::messages::{AlterShareGroupOffsetsRequest, DescribeShareGroup
 
 use super::committed::{Committed, GroupOffsets, passes};
 use super::connection::{Connection, RequestError};
-use crate::domain::types::TopicPartition;
+use crate::domain::types::{TopicPartition, by_topic};
 use crate::wire::api::admin::text;
 use crate::wire::error_code::ErrorCode;
 
@@ -64,10 +64,7 @@ fn offsets(topics: Vec<DescribeShareGroupOffsetsResponseTopic>) -> GroupOffsets 
         let partitions = topic.partitions.into_iter();
         let known = partitions.filter(|one| one.error_code == 0 && one.start_offset >= 0);
         known.map(move |one| {
-            let place = TopicPartition {
-                topic: Arc::clone(&name),
-                partition: one.partition_index,
-            };
+            let place = TopicPartition::of(&name, one.partition_index);
             let start = Committed {
                 offset: one.start_offset,
                 metadata: "".into(),
@@ -89,22 +86,16 @@ pub async fn alter_share_offsets(
     offsets: &BTreeMap<TopicPartition, Committed>,
     timeout: Duration,
 ) -> Result<Vec<(TopicPartition, ErrorCode)>, RequestError> {
-    let mut topics: Vec<AlterShareGroupOffsetsRequestTopic> = Vec::new();
-    for (name, start) in offsets {
+    let partitions = offsets.iter().map(|(name, start)| {
         let partition = AlterShareGroupOffsetsRequestPartition::default()
             .with_partition_index(name.partition)
             .with_start_offset(start.offset);
-        match topics.last_mut() {
-            Some(last) if last.topic_name.as_str() == &*name.topic => {
-                last.partitions.push(partition);
-            }
-            _ => topics.push(
-                AlterShareGroupOffsetsRequestTopic::default()
-                    .with_topic_name(text(&name.topic))
-                    .with_partitions(vec![partition]),
-            ),
-        }
-    }
+        (name, partition)
+    });
+    let topics = by_topic(partitions, |name, partitions| {
+        let topic = AlterShareGroupOffsetsRequestTopic::default().with_topic_name(text(&name));
+        topic.with_partitions(partitions)
+    });
     let request = AlterShareGroupOffsetsRequest::default().with_group_id(text(group));
     let answer = connection
         .call(&request.with_topics(topics), timeout)
@@ -115,10 +106,7 @@ pub async fn alter_share_offsets(
     let answered = answer.responses.into_iter().flat_map(|topic| {
         let name: Arc<str> = topic.topic_name.as_str().into();
         topic.partitions.into_iter().map(move |partition| {
-            let place = TopicPartition {
-                topic: Arc::clone(&name),
-                partition: partition.partition_index,
-            };
+            let place = TopicPartition::of(&name, partition.partition_index);
             (place, ErrorCode(partition.error_code))
         })
     });

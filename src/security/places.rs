@@ -2,7 +2,6 @@
 //! cannot lock out clients at other addresses. Must not accept or close connections.
 
 use std::collections::HashMap;
-use std::fmt;
 use std::net::IpAddr;
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -63,15 +62,10 @@ impl Places {
 }
 
 /// The place of one connection.
+#[derive(Debug)]
 pub struct Place {
     address: IpAddr,
     taken: Arc<Mutex<HashMap<IpAddr, usize>>>,
-}
-
-impl fmt::Debug for Place {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_tuple("Place").field(&self.address).finish()
-    }
 }
 
 impl Drop for Place {

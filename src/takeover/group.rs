@@ -77,10 +77,7 @@ impl Part {
     /// A partition that only has to be given back.
     pub(super) fn left_behind(topic: &Arc<str>, partition: i32, topic_id: TopicId) -> Self {
         Self {
-            partition: TopicPartition {
-                topic: Arc::clone(topic),
-                partition,
-            },
+            partition: TopicPartition::of(topic, partition),
             topic_id,
             cut: None,
             taken: None,
@@ -190,10 +187,10 @@ impl Group<'_> {
             .parts
             .iter()
             .map(|part| Arc::clone(&part.partition.topic));
-        let metadata = self.cluster.refresh(Topics::Named(names.collect())).await;
-        let metadata = metadata.map_err(|error| {
-            Trouble::passing("the destination does not list its topics", &error)
-        })?;
+        let metadata = self
+            .replicas
+            .metadata(Topics::Named(names.collect()))
+            .await?;
         if let Some(Lead { broker, .. }) = self.lead
             && !returns
             && !broker.is_alive()
@@ -292,7 +289,7 @@ impl Group<'_> {
         let (mut fence, mut unfence) = (false, false);
         let mut follows = BTreeMap::<BrokerId, Vec<Followed>>::new();
         for (part, step) in self.parts.iter_mut().zip(steps) {
-            let tp = || part.partition.clone();
+            let tp = part.partition.clone();
             // A consumer that we still answered would stay with us.
             if matches!(step, Step::Return(_) | Step::Cancel(_) | Step::Fence)
                 && let Some(Lead { logs, .. }) = self.lead
@@ -318,30 +315,13 @@ impl Group<'_> {
                         });
                     }
                 }
-                Step::Lead => {
-                    let tp = tp();
-                    if part.is_due(&step) {
-                        preferred.push(tp);
-                    }
-                }
-                Step::Revive => {
-                    let tp = tp();
-                    if part.is_due(&step) {
-                        unclean.push(tp);
-                    }
-                }
+                _ if !part.is_due(&step) => {}
+                Step::Lead => preferred.push(tp),
+                Step::Revive => unclean.push(tp),
                 Step::Assign(replicas) | Step::Return(replicas) => {
-                    let change = (tp(), Some(replicas.clone()));
-                    if part.is_due(&step) {
-                        assigned.push(change);
-                    }
+                    assigned.push((tp, Some(replicas.clone())))
                 }
-                Step::Cancel(_) => {
-                    let change = (tp(), None);
-                    if part.is_due(&step) {
-                        assigned.push(change);
-                    }
-                }
+                Step::Cancel(_) => assigned.push((tp, None)),
             }
         }
         if !assigned.is_empty() {
@@ -353,8 +333,7 @@ impl Group<'_> {
             return broker.fence(fence).await;
         }
         if !unclean.is_empty() {
-            let parts = unclean.into_iter();
-            return self.replicas.elect(Election::Unclean, parts).await;
+            return self.replicas.elect(Election::Unclean, &unclean).await;
         }
         self.follow(follows).await?;
         if let Some(lead) = self.lead
@@ -362,8 +341,7 @@ impl Group<'_> {
         {
             // The followers cut their logs right after the election.
             (lead.permission)().await?;
-            let parts = preferred.into_iter();
-            self.replicas.elect(Election::Preferred, parts).await?;
+            self.replicas.elect(Election::Preferred, &preferred).await?;
         }
         Ok(())
     }

@@ -36,9 +36,9 @@ pub use self::trouble::Trouble;
 use crate::config;
 use crate::domain::takeover::Tiering;
 use crate::domain::types::{BrokerId, TopicId, TopicPartition};
-use crate::kafka::cluster::{Cluster, Topics};
+use crate::kafka::cluster::{Cluster, Lane, Topics};
 use crate::kafka::dial::Secured;
-use crate::kafka::offsets::{OffsetKind, list_offsets};
+use crate::kafka::offsets::{OffsetKind, list_offset};
 use crate::wire::api::broker_lifecycle::{BrokerHeartbeatRequest, BrokerHeartbeatResponse};
 use crate::wire::error_code::ErrorCode;
 
@@ -132,7 +132,7 @@ impl Takeover {
         self.check_controllers(&surroundings).await?;
         Admission::new(&self.config, &surroundings.listener).await?;
         // Empty requests need the same rights.
-        self.replicas().pending(std::iter::empty()).await?;
+        self.replicas().pending(&[]).await?;
         self.replicas().assign(Vec::new()).await?;
         self.check_id().await
     }
@@ -170,10 +170,7 @@ impl Takeover {
 
     /// Refuses a broker id that has replicas: they would belong to us.
     async fn check_id(&self) -> Result<(), Trouble> {
-        let metadata = self.cluster.refresh(Topics::All).await;
-        let metadata = metadata.map_err(|error| {
-            Trouble::passing("the destination does not list its topics", &error)
-        })?;
+        let metadata = self.replicas().metadata(Topics::All).await?;
         let us = self.id();
         let has_us = metadata.topics.iter().find(|(_, topic)| {
             let mut partitions = topic.partitions.values();
@@ -193,10 +190,10 @@ impl Takeover {
     /// # Errors
     /// If the brokers do not have them back within a while.
     pub async fn heal(&self, topics: &[Arc<str>]) -> Result<(), Trouble> {
-        let metadata = self.cluster.refresh(Topics::Named(topics.to_vec())).await;
-        let metadata = metadata.map_err(|error| {
-            Trouble::passing("the destination does not list its topics", &error)
-        })?;
+        let metadata = self
+            .replicas()
+            .metadata(Topics::Named(topics.to_vec()))
+            .await?;
         let us = self.id();
         let left = metadata.topics.iter().flat_map(|(name, topic)| {
             let partitions = topic.partitions.iter();
@@ -266,8 +263,8 @@ impl Takeover {
         let surroundings = surroundings::look(&self.cluster, self.timeout).await?;
         self.check_controllers(&surroundings).await?;
         self.check_id().await?;
-        let partitions = || cuts.iter().map(|cut| cut.partition.clone());
-        if let Some(pending) = self.replicas().pending(partitions()).await? {
+        let partitions: Vec<_> = cuts.iter().map(|cut| cut.partition.clone()).collect();
+        if let Some(pending) = self.replicas().pending(&partitions).await? {
             return Err(Trouble::Passing(format!(
                 "the replicas of {pending} are being reassigned: truemirror waits for the end"
             )));
@@ -316,10 +313,7 @@ impl Takeover {
 
     /// Moves partitions away that the controllers have placed on us while we were not fenced: those of topics that somebody created then.
     async fn evict(&self) -> Result<(), Trouble> {
-        let metadata = self.cluster.refresh(Topics::All).await;
-        let metadata = metadata.map_err(|error| {
-            Trouble::passing("the destination does not list its topics", &error)
-        })?;
+        let metadata = self.replicas().metadata(Topics::All).await?;
         let us = self.id();
         let mut moves = Vec::new();
         for (topic, found) in &metadata.topics {
@@ -332,10 +326,7 @@ impl Takeover {
                 let mut others = metadata.brokers.keys().copied();
                 replicas.extend(others.find(|id| *id != us && !found.replicas.contains(id)));
                 warn!(%topic, partition, ?replicas, "new partition was placed on truemirror: it is moved to real brokers");
-                let partition = TopicPartition {
-                    topic: Arc::clone(topic),
-                    partition: *partition,
-                };
+                let partition = TopicPartition::of(topic, *partition);
                 moves.push((partition, Some(replicas)));
             }
         }
@@ -379,20 +370,12 @@ impl Takeover {
             return Err(Trouble::Passing(format!("{partition} has no leader")));
         };
         let what = format!("cannot ask for the ends of {partition}");
-        let connection = self
-            .cluster
-            .broker(leader, crate::kafka::cluster::Lane::Control)
-            .await;
+        let connection = self.cluster.broker(leader, Lane::Control).await;
         let connection = connection.map_err(|error| Trouble::passing(&what, &error))?;
         let offset = async |kind| {
-            let asked = [(partition.clone(), followed)];
-            let answers = list_offsets(&connection, kind, &asked, self.timeout).await;
-            let mut answers = answers.map_err(|error| Trouble::passing(&what, &error))?;
-            match answers.pop() {
-                Some((_, Ok(listed))) => Ok(listed.offset),
-                Some((_, Err(fault))) => Err(Trouble::passing(&what, &fault)),
-                None => Err(Trouble::Passing(what.clone())),
-            }
+            let listed = list_offset(&connection, kind, (partition, followed), self.timeout).await;
+            let listed = listed.map_err(|error| Trouble::passing(&what, &error))?;
+            listed.map_err(|error| Trouble::passing(&what, &error))
         };
         let start = offset(OffsetKind::LogStart).await?;
         let found = offset(OffsetKind::LogEnd).await?;

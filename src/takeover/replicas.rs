@@ -1,14 +1,12 @@
 //! The calls that change which brokers have a partition, and which one leads. Must not decide which.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use super::trouble::Trouble;
-use crate::domain::types::{BrokerId, TopicPartition};
+use crate::domain::types::{BrokerId, TopicPartition, by_topic};
 use crate::kafka::admin::Refusal;
-use crate::kafka::cluster::{Cluster, Lane};
-use crate::kafka::connection::Connection;
+use crate::kafka::cluster::{Cluster, Lane, Metadata, Topics};
 use crate::wire::api::broker_lifecycle::UnregisterBrokerRequest;
 use crate::wire::api::replicas::{
     AlterPartitionReassignmentsRequest, ElectLeadersRequest, ListPartitionReassignmentsRequest,
@@ -33,28 +31,16 @@ pub(super) struct Replicas<'a> {
     pub(super) timeout: Duration,
 }
 
-fn by_topic<T>(
-    parts: impl Iterator<Item = (TopicPartition, T)>,
-) -> BTreeMap<Arc<str>, Vec<(i32, T)>> {
-    let mut topics: BTreeMap<Arc<str>, Vec<(i32, T)>> = BTreeMap::new();
-    for (tp, value) in parts {
-        topics
-            .entry(tp.topic)
-            .or_default()
-            .push((tp.partition, value));
-    }
-    topics
-}
-
-/// A refusal of a whole request.
-fn refused(api: &str, code: ErrorCode, message: Option<Arc<str>>) -> Trouble {
+/// Checks the error code of a whole request.
+fn check<R: Request>(code: ErrorCode, message: Option<Arc<str>>) -> Result<(), Trouble> {
     let refusal = Refusal { code, message };
-    let words = format!("the destination refuses {api}: {refusal}");
+    let message = format!("the destination refuses {}: {refusal}", R::NAME);
     match code {
-        ErrorCode::CLUSTER_AUTHORIZATION_FAILED => {
-            Trouble::Refused(format!("{words}; grant Alter and Describe on the cluster"))
-        }
-        _ => Trouble::Passing(words),
+        ErrorCode::NONE => Ok(()),
+        ErrorCode::CLUSTER_AUTHORIZATION_FAILED => Err(Trouble::Refused(format!(
+            "{message}; grant Alter and Describe on the cluster"
+        ))),
+        _ => Err(Trouble::Passing(message)),
     }
 }
 
@@ -63,13 +49,18 @@ impl Replicas<'_> {
         i32::try_from(self.timeout.as_millis()).unwrap_or(i32::MAX)
     }
 
-    async fn connection(&self) -> Result<Connection, Trouble> {
-        let connection = self.cluster.any(Lane::Control).await;
-        connection.map_err(|error| Trouble::passing("cannot reach the destination", &error))
+    /// The present metadata of these topics.
+    pub(super) async fn metadata(&self, topics: Topics) -> Result<Arc<Metadata>, Trouble> {
+        let metadata = self.cluster.refresh(topics).await;
+        metadata
+            .map_err(|error| Trouble::passing("the destination does not list its topics", &error))
     }
 
     async fn call<R: Request>(&self, request: &R) -> Result<R::Response, Trouble> {
-        let answer = self.connection().await?.call(request, self.timeout).await;
+        let connection = self.cluster.any(Lane::Control).await;
+        let connection =
+            connection.map_err(|error| Trouble::passing("cannot reach the destination", &error))?;
+        let answer = connection.call(request, self.timeout).await;
         answer.map_err(|error| Trouble::passing("the destination did not answer", &error))
     }
 
@@ -78,31 +69,24 @@ impl Replicas<'_> {
         &self,
         parts: Vec<(TopicPartition, Option<Vec<BrokerId>>)>,
     ) -> Result<Vec<(TopicPartition, Refusal)>, Trouble> {
-        let topics = by_topic(parts.into_iter())
-            .into_iter()
-            .map(|(name, parts)| {
-                let partitions =
-                    parts
-                        .into_iter()
-                        .map(|(partition_index, replicas)| ReassignablePartition {
-                            partition_index,
-                            replicas,
-                        });
-                ReassignableTopic {
-                    name,
-                    partitions: partitions.collect(),
-                }
-            });
+        let partitions = parts.iter().map(|(tp, replicas)| {
+            let partition = ReassignablePartition {
+                partition_index: tp.partition,
+                replicas: replicas.clone(),
+            };
+            (tp, partition)
+        });
+        let topics = by_topic(partitions, |name, partitions| ReassignableTopic {
+            name,
+            partitions,
+        });
         let request = AlterPartitionReassignmentsRequest {
             timeout_ms: self.timeout_ms(),
-            topics: topics.collect(),
+            topics,
             ..AlterPartitionReassignmentsRequest::default()
         };
         let answer = self.call(&request).await?;
-        let api = AlterPartitionReassignmentsRequest::NAME;
-        if !answer.error_code.is_none() {
-            return Err(refused(api, answer.error_code, answer.error_message));
-        }
+        check::<AlterPartitionReassignmentsRequest>(answer.error_code, answer.error_message)?;
         let mut refusals = Vec::new();
         for topic in answer.responses {
             for partition in topic.partitions {
@@ -111,10 +95,7 @@ impl Replicas<'_> {
                         code,
                         message: partition.error_message,
                     };
-                    let tp = TopicPartition {
-                        topic: Arc::clone(&topic.name),
-                        partition: partition.partition_index,
-                    };
+                    let tp = TopicPartition::of(&topic.name, partition.partition_index);
                     refusals.push((tp, refusal));
                 }
             }
@@ -126,47 +107,43 @@ impl Replicas<'_> {
     pub(super) async fn elect(
         &self,
         election: Election,
-        parts: impl Iterator<Item = TopicPartition>,
+        parts: &[TopicPartition],
     ) -> Result<(), Trouble> {
-        let topics = by_topic(parts.map(|tp| (tp, ()))).into_iter();
-        let topics = topics.map(|(topic, parts)| TopicPartitions {
+        let partitions = parts.iter().map(|tp| (tp, tp.partition));
+        let topics = by_topic(partitions, |topic, partitions| TopicPartitions {
             topic,
-            partitions: parts.into_iter().map(|(partition, ())| partition).collect(),
+            partitions,
         });
         let request = ElectLeadersRequest {
             election_type: match election {
                 Election::Preferred => 0,
                 Election::Unclean => 1,
             },
-            topic_partitions: Some(topics.collect()),
+            topic_partitions: Some(topics),
             timeout_ms: self.timeout_ms(),
         };
         let answer = self.call(&request).await?;
-        match answer.error_code.ok() {
-            Ok(()) => Ok(()),
-            Err(code) => Err(refused(ElectLeadersRequest::NAME, code, None)),
-        }
+        check::<ElectLeadersRequest>(answer.error_code, None)
     }
 
     /// A partition among these whose replicas are being changed, if there is one.
     pub(super) async fn pending(
         &self,
-        parts: impl Iterator<Item = TopicPartition>,
+        parts: &[TopicPartition],
     ) -> Result<Option<TopicPartition>, Trouble> {
-        let topics = by_topic(parts.map(|tp| (tp, ()))).into_iter();
-        let topics = topics.map(|(name, parts)| ListPartitionReassignmentsTopics {
-            name,
-            partition_indexes: parts.into_iter().map(|(partition, ())| partition).collect(),
+        let partitions = parts.iter().map(|tp| (tp, tp.partition));
+        let topics = by_topic(partitions, |name, partition_indexes| {
+            ListPartitionReassignmentsTopics {
+                name,
+                partition_indexes,
+            }
         });
         let request = ListPartitionReassignmentsRequest {
             timeout_ms: self.timeout_ms(),
-            topics: Some(topics.collect()),
+            topics: Some(topics),
         };
         let answer = self.call(&request).await?;
-        let api = ListPartitionReassignmentsRequest::NAME;
-        if !answer.error_code.is_none() {
-            return Err(refused(api, answer.error_code, answer.error_message));
-        }
+        check::<ListPartitionReassignmentsRequest>(answer.error_code, answer.error_message)?;
         let found = answer.topics.into_iter().find_map(|topic| {
             let partition = topic.partitions.first()?.partition_index;
             Some(TopicPartition {
@@ -180,10 +157,6 @@ impl Replicas<'_> {
     /// Removes a broker from the cluster.
     pub(super) async fn unregister(&self, broker_id: BrokerId) -> Result<(), Trouble> {
         let answer = self.call(&UnregisterBrokerRequest { broker_id }).await?;
-        let api = UnregisterBrokerRequest::NAME;
-        match answer.error_code.ok() {
-            Ok(()) => Ok(()),
-            Err(code) => Err(refused(api, code, answer.error_message)),
-        }
+        check::<UnregisterBrokerRequest>(answer.error_code, answer.error_message)
     }
 }

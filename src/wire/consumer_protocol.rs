@@ -188,10 +188,10 @@ pub fn by_topic<'a>(
 /// The partitions one by one.
 pub fn one_by_one(topics: &[TopicPartitions]) -> impl Iterator<Item = TopicPartition> {
     topics.iter().flat_map(|topic| {
-        topic.partitions.iter().map(|partition| TopicPartition {
-            topic: Arc::clone(&topic.topic),
-            partition: *partition,
-        })
+        topic
+            .partitions
+            .iter()
+            .map(|partition| TopicPartition::of(&topic.topic, *partition))
     })
 }
 

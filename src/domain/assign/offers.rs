@@ -127,10 +127,7 @@ pub(crate) fn assign_offered(
             let topics = mirror.topics.into_iter().flatten();
             for topic in topics.filter(|topic| topic.is_active == is_active) {
                 for (index, leader) in (0..).zip(&topic.leaders) {
-                    let partition = TopicPartition {
-                        topic: Arc::clone(&topic.name),
-                        partition: index,
-                    };
+                    let partition = TopicPartition::of(&topic.name, index);
                     allowed.insert(partition.clone(), mirror.members.clone());
                     work.insert(partition, *leader);
                 }

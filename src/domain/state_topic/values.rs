@@ -62,10 +62,7 @@ impl MirrorPartition {
     pub fn new(mirror: &Arc<str>, topic: &Arc<str>, partition: i32) -> Self {
         Self {
             mirror: Arc::clone(mirror),
-            partition: TopicPartition {
-                topic: Arc::clone(topic),
-                partition,
-            },
+            partition: TopicPartition::of(topic, partition),
         }
     }
 }

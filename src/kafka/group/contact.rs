@@ -42,14 +42,11 @@ impl GroupMember {
                 self.lease.renew(sent);
                 return Err(MemberError::Rejoin("others join or leave"));
             }
-            Ok((_, code)) => match self.refused("Heartbeat", code) {
-                MemberError::Retry(error) => error,
-                other => return Err(other),
-            },
-            Err(error) => match MemberError::from(error) {
-                MemberError::Retry(error) => error,
-                other => return Err(other),
-            },
+            Ok((_, code)) => self.refused("Heartbeat", code),
+            Err(error) => error.into(),
+        };
+        let MemberError::Retry(error) = error else {
+            return Err(error);
         };
         // The member keeps its place. Only the coordinator is missing, and the same generation goes on at the next one.
         self.calls.forget_coordinator();

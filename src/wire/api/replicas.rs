@@ -17,12 +17,8 @@ wire_api! {
 wire_struct! {
     /// The AlterPartitionReassignments request.
     pub struct AlterPartitionReassignmentsRequest {
-        /// The time in ms to wait for the request to complete.
         timeout_ms: i32 [0..] = 60000,
-        /// The option indicating whether changing the replication factor of any given partition as part of
-        /// this request is a valid move.
         allow_replication_factor_change: bool [1..] = true,
-        /// The topics to reassign.
         topics: Vec<ReassignableTopic> [0..],
     }
 }
@@ -30,9 +26,7 @@ wire_struct! {
 wire_struct! {
     /// An element: the topics to reassign.
     pub struct ReassignableTopic {
-        /// The topic name.
         name: Arc<str> [0..],
-        /// The partitions to reassign.
         partitions: Vec<ReassignablePartition> [0..],
     }
 }
@@ -40,7 +34,6 @@ wire_struct! {
 wire_struct! {
     /// An element: the partitions to reassign.
     pub struct ReassignablePartition {
-        /// The partition index.
         partition_index: i32 [0..],
         /// The replicas to place the partitions on, or null to cancel a pending reassignment for this
         /// partition.
@@ -51,17 +44,10 @@ wire_struct! {
 wire_struct! {
     /// The AlterPartitionReassignments response.
     pub struct AlterPartitionReassignmentsResponse {
-        /// The duration in milliseconds for which the request was throttled due to a quota violation, or
-        /// zero if the request did not violate any quota.
         throttle_time_ms: i32 [0..],
-        /// The option indicating whether changing the replication factor of any given partition as part of
-        /// the request was allowed.
         allow_replication_factor_change: bool [1..] = true,
-        /// The top-level error code, or 0 if there was no error.
         error_code: ErrorCode [0..],
-        /// The top-level error message, or null if there was no error.
         error_message: Option<Arc<str>> [0..],
-        /// The responses to topics to reassign.
         responses: Vec<ReassignableTopicResponse> [0..],
     }
 }
@@ -69,9 +55,7 @@ wire_struct! {
 wire_struct! {
     /// An element: the responses to topics to reassign.
     pub struct ReassignableTopicResponse {
-        /// The topic name.
         name: Arc<str> [0..],
-        /// The responses to partitions to reassign.
         partitions: Vec<ReassignablePartitionResponse> [0..],
     }
 }
@@ -79,11 +63,8 @@ wire_struct! {
 wire_struct! {
     /// An element: the responses to partitions to reassign.
     pub struct ReassignablePartitionResponse {
-        /// The partition index.
         partition_index: i32 [0..],
-        /// The error code for this partition, or 0 if there was no error.
         error_code: ErrorCode [0..],
-        /// The error message for this partition, or null if there was no error.
         error_message: Option<Arc<str>> [0..],
     }
 }
@@ -96,7 +77,6 @@ wire_api! {
 wire_struct! {
     /// The ListPartitionReassignments request.
     pub struct ListPartitionReassignmentsRequest {
-        /// The time in ms to wait for the request to complete.
         timeout_ms: i32 [0..] = 60000,
         /// The topics to list partition reassignments for, or null to list everything.
         topics: Option<Vec<ListPartitionReassignmentsTopics>> [0..],
@@ -106,9 +86,7 @@ wire_struct! {
 wire_struct! {
     /// An element: the topics to list partition reassignments for.
     pub struct ListPartitionReassignmentsTopics {
-        /// The topic name.
         name: Arc<str> [0..],
-        /// The partitions to list partition reassignments for.
         partition_indexes: Vec<i32> [0..],
     }
 }
@@ -116,14 +94,9 @@ wire_struct! {
 wire_struct! {
     /// The ListPartitionReassignments response.
     pub struct ListPartitionReassignmentsResponse {
-        /// The duration in milliseconds for which the request was throttled due to a quota violation, or
-        /// zero if the request did not violate any quota.
         throttle_time_ms: i32 [0..],
-        /// The top-level error code, or 0 if there was no error.
         error_code: ErrorCode [0..],
-        /// The top-level error message, or null if there was no error.
         error_message: Option<Arc<str>> [0..],
-        /// The ongoing reassignments for each topic.
         topics: Vec<OngoingTopicReassignment> [0..],
     }
 }
@@ -131,9 +104,7 @@ wire_struct! {
 wire_struct! {
     /// An element: the ongoing reassignments for each topic.
     pub struct OngoingTopicReassignment {
-        /// The topic name.
         name: Arc<str> [0..],
-        /// The ongoing reassignments for each partition.
         partitions: Vec<OngoingPartitionReassignment> [0..],
     }
 }
@@ -141,13 +112,9 @@ wire_struct! {
 wire_struct! {
     /// An element: the ongoing reassignments for each partition.
     pub struct OngoingPartitionReassignment {
-        /// The index of the partition.
         partition_index: i32 [0..],
-        /// The current replica set.
         replicas: Vec<BrokerId> [0..],
-        /// The set of replicas we are currently adding.
         adding_replicas: Vec<BrokerId> [0..],
-        /// The set of replicas we are currently removing.
         removing_replicas: Vec<BrokerId> [0..],
     }
 }
@@ -163,9 +130,7 @@ wire_struct! {
         /// Type of elections to conduct for the partition. A value of '0' elects the preferred replica. A
         /// value of '1' elects the first live replica if there are no in-sync replica.
         election_type: i8 [1..],
-        /// The topic partitions to elect leaders.
         topic_partitions: Option<Vec<TopicPartitions>> [0..],
-        /// The time in ms to wait for the election to complete.
         timeout_ms: i32 [0..] = 60000,
     }
 }
@@ -173,9 +138,7 @@ wire_struct! {
 wire_struct! {
     /// An element: the topic partitions to elect leaders.
     pub struct TopicPartitions {
-        /// The name of a topic.
         topic: Arc<str> [0..],
-        /// The partitions of this topic whose leader should be elected.
         partitions: Vec<i32> [0..],
     }
 }
@@ -183,10 +146,7 @@ wire_struct! {
 wire_struct! {
     /// The ElectLeaders response.
     pub struct ElectLeadersResponse {
-        /// The duration in milliseconds for which the request was throttled due to a quota violation, or
-        /// zero if the request did not violate any quota.
         throttle_time_ms: i32 [0..],
-        /// The top level response error code.
         error_code: ErrorCode [1..],
         /// The election results, or an empty array if the requester did not have permission and the request
         /// asks for all partitions.
@@ -197,9 +157,7 @@ wire_struct! {
 wire_struct! {
     /// An element: the election results.
     pub struct ReplicaElectionResult {
-        /// The topic name.
         topic: Arc<str> [0..],
-        /// The results for each partition.
         partition_result: Vec<PartitionResult> [0..],
     }
 }
@@ -207,11 +165,8 @@ wire_struct! {
 wire_struct! {
     /// An element: the results for each partition.
     pub struct PartitionResult {
-        /// The partition id.
         partition_id: i32 [0..],
-        /// The result error, or zero if there was no error.
         error_code: ErrorCode [0..],
-        /// The result message, or null if there was no error.
         error_message: Option<Arc<str>> [0..],
     }
 }

@@ -1,4 +1,4 @@
-//! The mirror calls with which an operator changes something: start, stop, pause, resume and recover topics, delete a mirror. Must not know
+//! The mirror calls that change states: start, stop, pause, resume and recover topics, delete a mirror. Must not know
 //! when a change is allowed.
 //! After the schemas of KIP-1279's prototype of July 2026 (RecoverMirrorTopics: August 2026); the tags from 1000 on are ours.
 
@@ -8,31 +8,6 @@ use super::TopicAnswer;
 use crate::domain::types::TopicId;
 use crate::wire::error_code::ErrorCode;
 use crate::wire::schema::{wire_api, wire_struct};
-
-wire_api! {
-    "StartMirrorTopics" key 95, versions 0..=0, flexible from 0:
-    StartMirrorTopicsRequest => StartMirrorTopicsResponse throttled
-}
-
-wire_struct! {
-    /// Asks to mirror topics (StartMirrorTopics).
-    pub struct StartMirrorTopicsRequest {
-        /// The mirror name.
-        mirror_name: Arc<str> [0..],
-        /// The topics to start.
-        topics: Vec<StartMirrorTopic> [0..],
-        /// The offset in the log of desired states that the states were checked at; -1: do not compare.
-        state_validation_offset: i64 [0..] = -1,
-    }
-    tagged {
-        /// Regular expressions for the whole names of further topics to start.
-        0 => include_patterns: Vec<Arc<str>> [0..],
-        /// Regular expressions for the whole names of topics to leave out.
-        1 => exclude_patterns: Vec<Arc<str>> [0..],
-        /// Ours: true for a dry run, which changes nothing.
-        1000 => dry_run: bool [0..],
-    }
-}
 
 wire_struct! {
     /// An element: the topics to start.
@@ -66,25 +41,45 @@ wire_struct! {
     }
 }
 
-/// Declares an answer that has only the results of topics.
-macro_rules! topic_results {
-    ($(#[$meta:meta])* $name:ident) => {
+/// Declares a call for topics of a mirror, with the `fields` and `tagged` fields that only its request has.
+macro_rules! topic_call {
+    (
+        $(#[$meta:meta])*
+        $name:literal key $key:literal: $request:ident<$topic:ident> => $response:ident
+        $(fields { $($fields:tt)+ })?
+        $(tagged { $($tagged:tt)+ })?
+    ) => {
+        wire_api! {
+            $name key $key, versions 0..=0, flexible from 0:
+            $request => $response throttled
+        }
+
         wire_struct! {
             $(#[$meta])*
-            pub struct $name {
-                /// The duration in milliseconds for which the request was throttled due to a quota violation, or
-                /// zero if the request did not violate any quota.
+            pub struct $request {
+                mirror_name: Arc<str> [0..],
+                topics: Vec<$topic> [0..],
+                $($($fields)+)?
+            }
+            tagged {
+                $($($tagged)+)?
+                /// Ours: true for a dry run, which changes nothing.
+                1000 => dry_run: bool [0..],
+            }
+        }
+
+        wire_struct! {
+            #[doc = concat!("The results for the topics (", $name, ").")]
+            pub struct $response {
                 throttle_time_ms: i32 [0..],
-                /// The error code, or 0 if there was no error.
+                /// The error of the whole call.
                 error_code: ErrorCode [0..],
-                /// The top-level error message, or null if there was no error.
                 error_message: Option<Arc<str>> [0..],
-                /// The results for the topics.
                 topics: Vec<MirrorTopicResult> [0..],
             }
         }
 
-        impl TopicAnswer for $name {
+        impl TopicAnswer for $response {
             fn of_topics(
                 error_code: ErrorCode,
                 error_message: Option<Arc<str>>,
@@ -101,89 +96,55 @@ macro_rules! topic_results {
     };
 }
 
-topic_results! {
-    /// The results for the topics (StartMirrorTopics).
-    StartMirrorTopicsResponse
+topic_call! {
+    /// Starts to mirror topics.
+    "StartMirrorTopics" key 95: StartMirrorTopicsRequest<StartMirrorTopic> => StartMirrorTopicsResponse
+    fields {
+        /// The offset in the log of desired states that the states were checked at; -1: do not compare.
+        state_validation_offset: i64 [0..] = -1,
+    }
+    tagged {
+        /// Regular expressions for the whole names of further topics to start.
+        0 => include_patterns: Vec<Arc<str>> [0..],
+        /// Regular expressions for the whole names of topics to leave out.
+        1 => exclude_patterns: Vec<Arc<str>> [0..],
+    }
 }
 
-wire_api! {
-    "StopMirrorTopics" key 96, versions 0..=0, flexible from 0:
-    StopMirrorTopicsRequest => StopMirrorTopicsResponse throttled
-}
-
-wire_struct! {
-    /// Asks to make topics ordinary ones (StopMirrorTopics).
-    pub struct StopMirrorTopicsRequest {
-        /// The mirror name.
-        mirror_name: Arc<str> [0..],
-        /// The topics to stop.
-        topics: Vec<MirrorTopicName> [0..],
+topic_call! {
+    /// Makes mirrored topics ordinary topics.
+    "StopMirrorTopics" key 96: StopMirrorTopicsRequest<MirrorTopicName> => StopMirrorTopicsResponse
+    fields {
         /// The offset in the log of desired states that the states were checked at; -1: do not compare.
         state_validation_offset: i64 [0..] = -1,
     }
     tagged {
         /// Regular expressions for the whole names of further topics to stop.
         0 => patterns: Vec<Arc<str>> [0..],
-        /// Ours: true for a dry run, which changes nothing.
-        1000 => dry_run: bool [0..],
     }
 }
 
-topic_results! {
-    /// The results for the topics (StopMirrorTopics).
-    StopMirrorTopicsResponse
-}
-
-wire_api! {
-    "PauseMirrorTopics" key 102, versions 0..=0, flexible from 0:
-    PauseMirrorTopicsRequest => PauseMirrorTopicsResponse throttled
-}
-
-wire_struct! {
-    /// Asks to pause topics, which stay read-only (PauseMirrorTopics).
-    pub struct PauseMirrorTopicsRequest {
-        /// The mirror name.
-        mirror_name: Arc<str> [0..],
-        /// The topics to pause.
-        topics: Vec<MirrorTopicName> [0..],
+topic_call! {
+    /// Pauses topics, which stay read-only.
+    "PauseMirrorTopics" key 102: PauseMirrorTopicsRequest<MirrorTopicName> => PauseMirrorTopicsResponse
+    fields {
         /// The offset in the log of desired states that the states were checked at; -1: do not compare.
         state_validation_offset: i64 [0..] = -1,
     }
-    tagged {
-        /// Ours: true for a dry run, which changes nothing.
-        1000 => dry_run: bool [0..],
-    }
 }
 
-topic_results! {
-    /// The results for the topics (PauseMirrorTopics).
-    PauseMirrorTopicsResponse
-}
-
-wire_api! {
-    "ResumeMirrorTopics" key 103, versions 0..=0, flexible from 0:
-    ResumeMirrorTopicsRequest => ResumeMirrorTopicsResponse throttled
-}
-
-wire_struct! {
-    /// Asks to mirror paused topics again (ResumeMirrorTopics).
-    pub struct ResumeMirrorTopicsRequest {
-        /// The mirror name.
-        mirror_name: Arc<str> [0..],
-        /// The topics to resume.
-        topics: Vec<MirrorTopicName> [0..],
+topic_call! {
+    /// Mirrors paused topics again.
+    "ResumeMirrorTopics" key 103: ResumeMirrorTopicsRequest<MirrorTopicName> => ResumeMirrorTopicsResponse
+    fields {
         /// The offset in the log of desired states that the states were checked at; -1: do not compare.
         state_validation_offset: i64 [0..] = -1,
     }
-    tagged {
-        /// Ours: true for a dry run, which changes nothing.
-        1000 => dry_run: bool [0..],
-    }
 }
 
-topic_results! {
-    /// The results for the topics (ResumeMirrorTopics).
-    ResumeMirrorTopicsResponse
+topic_call! {
+    /// Retries FAILED partitions now, even partitions without a planned retry.
+    "RecoverMirrorTopics" key 106: RecoverMirrorTopicsRequest<MirrorTopicName> => RecoverMirrorTopicsResponse
 }
 
 wire_api! {
@@ -216,28 +177,4 @@ wire_struct! {
         /// The top-level error message, or null if there was no error.
         error_message: Option<Arc<str>> [0..],
     }
-}
-
-wire_api! {
-    "RecoverMirrorTopics" key 106, versions 0..=0, flexible from 0:
-    RecoverMirrorTopicsRequest => RecoverMirrorTopicsResponse throttled
-}
-
-wire_struct! {
-    /// Asks to retry FAILED partitions now, even partitions without a planned retry (RecoverMirrorTopics).
-    pub struct RecoverMirrorTopicsRequest {
-        /// The mirror name.
-        mirror_name: Arc<str> [0..],
-        /// The topics to recover.
-        topics: Vec<MirrorTopicName> [0..],
-    }
-    tagged {
-        /// Ours: true for a dry run, which changes nothing.
-        1000 => dry_run: bool [0..],
-    }
-}
-
-topic_results! {
-    /// The results for the topics (RecoverMirrorTopics).
-    RecoverMirrorTopicsResponse
 }
