@@ -359,13 +359,14 @@ impl Acks {
 #[error(
     "found {found:?}, allowed: host:port, such as \"kafka-1.example.org:9092\" or \"[::1]:9092\""
 )]
-struct AddressError {
-    found: String,
+pub struct HostPortError {
+    /// The text.
+    pub found: String,
 }
 
 /// Reads `host:port`; an IPv6 address is written in brackets, and the port is never 0.
-fn read_address(text: &str) -> Result<Address, AddressError> {
-    let bad = || AddressError {
+fn read_address(text: &str) -> Result<Address, HostPortError> {
+    let bad = || HostPortError {
         found: text.to_owned(),
     };
     let (host, port) = text.rsplit_once(':').ok_or_else(bad)?;
@@ -518,3 +519,5 @@ fn read_file(path: &Path) -> Result<(String, String), ConfigErrors> {
         )),
     }
 }
+
+renamed!(HostPort = Address);

@@ -13,7 +13,7 @@ const KEYS: usize = 1_000_000;
 
 /// Records that one side lacks and that no later record explains yet. Callers must report records in the order of their offsets.
 #[derive(Debug)]
-pub(super) struct Missing {
+pub struct Missing {
     source: HashMap<u128, i64>,
     destination: HashMap<u128, i64>,
     limit: usize,
@@ -44,7 +44,7 @@ impl Missing {
     }
 
     /// Notes that `side` does not have the record.
-    pub(super) fn lacks(&mut self, side: Side, record: &Record) {
+    pub fn lacks(&mut self, side: Side, record: &Record) {
         // A compacted topic accepts no records without a key. Such a record is older than the policy, and the cleaner removes it.
         let Some(key) = &record.key else {
             return;
@@ -64,7 +64,7 @@ impl Missing {
     }
 
     /// Notes that `side` has the record.
-    pub(super) fn has(&mut self, side: Side, record: &Record) {
+    pub fn has(&mut self, side: Side, record: &Record) {
         if self.of(side).is_empty() {
             return;
         }
@@ -74,7 +74,7 @@ impl Missing {
     }
 
     /// The offset of the first record that `side` lacks although it has no later record with the same key.
-    pub(super) fn first(&self, side: Side) -> Option<i64> {
+    pub fn first(&self, side: Side) -> Option<i64> {
         let lacking = match side {
             Side::Source => &self.source,
             Side::Destination => &self.destination,
@@ -83,7 +83,7 @@ impl Missing {
     }
 
     /// True if there were too many keys to remember. Missing records may then go unnoticed.
-    pub(super) fn overflowed(&self) -> bool {
+    pub fn overflowed(&self) -> bool {
         self.overflowed
     }
 }

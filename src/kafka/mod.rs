@@ -6,7 +6,7 @@ pub mod append;
 pub mod backoff;
 pub mod cluster;
 pub mod committed;
-mod compacted;
+pub mod compacted;
 pub mod comparer;
 pub mod connect;
 pub mod connection;
@@ -23,7 +23,6 @@ pub mod group_offsets;
 pub(crate) mod last_record;
 pub mod leaders;
 pub mod login;
-pub mod oauth;
 pub mod offsets;
 pub mod peer;
 pub(crate) mod permissions;
@@ -32,11 +31,27 @@ pub mod quotas;
 pub mod read_error;
 pub mod reader;
 pub mod record_format;
-mod refusals;
 pub mod share_offsets;
 pub(crate) mod source_topic;
 pub mod tail;
-mod token_command;
 
 // Released paths.
-pub use self::{reader as visible, record_format as words};
+pub use self::record_format as words;
+
+/// A former path of [`errors::TokenError`].
+pub mod oauth {
+    pub use super::errors::TokenError;
+}
+
+/// A former path of the errors of a request.
+pub mod request_error {
+    pub use super::errors::{LostReason, RequestError, UnsupportedVersion};
+}
+
+/// The former path of [`reader`].
+pub mod visible {
+    pub use super::reader::*;
+    pub use super::record_format::{describe, same};
+    pub use super::tail::{Tail, content_bytes, tail};
+    renamed!(Trouble = TransientError);
+}

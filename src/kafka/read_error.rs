@@ -153,6 +153,8 @@ pub fn may_pass(code: ErrorCode) -> bool {
     .contains(&code)
 }
 
+renamed!(Trouble = TransientError);
+
 #[cfg(test)]
 mod tests {
     use super::*;

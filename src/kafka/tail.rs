@@ -131,7 +131,7 @@ async fn window(
 }
 
 /// Bytes of key, value and headers.
-fn content_bytes(record: &Record) -> usize {
+pub fn content_bytes(record: &Record) -> usize {
     let length = |bytes: &Option<bytes::Bytes>| bytes.as_ref().map_or(0, bytes::Bytes::len);
     let headers = record.headers.iter();
     let headers: usize = headers

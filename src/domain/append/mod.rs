@@ -43,9 +43,9 @@
 mod exchange;
 mod filling;
 mod producer;
+mod recovery;
 
 use std::collections::VecDeque;
-use std::time::Duration;
 
 use self::filling::FillStep;
 pub use exchange::{
@@ -568,45 +568,6 @@ impl AppendMachine {
             Some(failure) if !self.left_behind => self.fail(failure),
             Some(_) | None => self.pause(),
         }
-    }
-
-    /// Pauses before the next attempt, longer each time. There is no pause before the first.
-    fn pause(&mut self) -> Effect {
-        let attempt = self.attempts;
-        self.attempts = self.attempts.saturating_add(1);
-        if attempt == 0 {
-            return self.resume();
-        }
-        self.phase = Phase::Pausing;
-        self.wait(self.doubled_pause(attempt - 1))
-    }
-
-    fn doubled_pause(&self, times: u32) -> Duration {
-        let doubled = self.config.first_pause.saturating_mul(1 << times.min(16));
-        doubled.min(self.config.max_pause)
-    }
-
-    fn wait(&mut self, pause: Duration) -> Effect {
-        self.waits = self.waits.saturating_add(1);
-        Effect::Wait {
-            pause,
-            id: self.waits,
-        }
-    }
-
-    fn resume(&mut self) -> Effect {
-        self.phase = Phase::Settling {
-            last_end: None,
-            waiting: false,
-        };
-        Effect::ReadEnd
-    }
-
-    fn fail(&mut self, failure: AppendFailure) -> Effect {
-        self.phase = Phase::Idle;
-        self.in_flight.clear();
-        self.refused = None;
-        Effect::Fail(failure)
     }
 }
 

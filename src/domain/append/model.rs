@@ -3,7 +3,15 @@
 //!
 //! The model has the window of five batches for each producer, unknown and expired producers, epochs, control batches without sequence,
 //! transient refusals, elections that lose the tail above the high watermark, also unnoticed by the writer, lost connections, killed processes whose requests arrive
-//! late, two writers at once, and a foreign writer. Writers join and cut the source's batches as it comes.
+//! late, two writers at once, and a foreign writer. Writers join and cut the source's batches at random.
+//!
+//! No schedule has these combinations:
+//! - holes with several writers, or with requests that arrive late after an election: fillers have no sequence, so the broker cannot
+//!   refuse them;
+//! - holes with a foreign writer or a refused batch;
+//! - a foreign writer with several writers or a refused batch;
+//! - old records with late requests, several writers, a foreign writer or a refused batch;
+//! - a leader that is elected again with any other option than holes.
 
 #![cfg(test)]
 #![expect(clippy::as_conversions, reason = "test code over small numbers")]

@@ -16,14 +16,14 @@ use serde::Deserialize;
 use tokio::time::{Instant, timeout};
 use zeroize::Zeroizing;
 
-use super::connect::{Address, BoxStream, Connect as _, TcpConnector};
-use super::errors::TokenError;
-use super::record_format::printable;
 use super::refusals::PAUSES;
 use super::token_command;
 use crate::config::{ClientTls, OauthClient};
 use crate::domain::error_chain::chain;
 use crate::host::random::random;
+use crate::kafka::connect::{Address, BoxStream, Connect as _, TcpConnector};
+use crate::kafka::errors::TokenError;
+use crate::kafka::record_format::printable;
 use crate::security::{Secret, TlsClient, read_secret};
 
 /// The largest answer that is accepted.

@@ -1,5 +1,11 @@
 //! Logs in at brokers with SASL over an open connection. Reads the secret anew at each login, and renews the login before the
 //! session ends (KIP-368). Waits after a refusal, so that no account is locked. Must not make connections.
+//!
+//! A new mechanism gets a branch in `Login::exchange`, its messages in [`crate::wire::sasl`], and its keys in `config/security.rs`.
+
+mod oauth;
+mod refusals;
+mod token_command;
 
 use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -11,11 +17,11 @@ use bytes::Bytes;
 use tokio::time::{Instant, sleep};
 use tracing::debug;
 
+use self::oauth::TokenSource;
+use self::refusals::Refusals;
 use super::connection::{Connection, LostReason, RequestError, WeakConnection};
-use super::errors::LoginError;
-use super::oauth::TokenSource;
+pub use super::errors::LoginError;
 use super::record_format::printable;
-use super::refusals::Refusals;
 use crate::config::{self, Oauth, Sasl, SecretSource, TokenOrigin};
 use crate::domain::error_chain::chain;
 use crate::security::{Secret, read_secret};

@@ -7,7 +7,7 @@ use tokio::io::{AsyncRead, AsyncReadExt as _, copy, sink};
 use tokio::process::Command;
 use zeroize::Zeroizing;
 
-use super::record_format::printable;
+use crate::kafka::record_format::printable;
 use crate::security::Secret;
 
 /// The largest output that is accepted.

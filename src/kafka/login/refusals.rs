@@ -10,8 +10,8 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::backoff::Backoff;
-use super::errors::LoginError;
+use crate::kafka::backoff::Backoff;
+use crate::kafka::errors::LoginError;
 use crate::security::Secret;
 
 /// The pauses after refusals. An account that is tried more often may be locked.

@@ -1,0 +1,46 @@
+//! The steps after an error: pause, read the log again, or fail. Must not append batches or fill holes.
+
+use std::time::Duration;
+
+use super::{AppendFailure, AppendMachine, Effect, Phase};
+
+impl AppendMachine {
+    /// Pauses before the next attempt, longer each time. There is no pause before the first.
+    pub(super) fn pause(&mut self) -> Effect {
+        let attempt = self.attempts;
+        self.attempts = self.attempts.saturating_add(1);
+        if attempt == 0 {
+            return self.resume();
+        }
+        self.phase = Phase::Pausing;
+        self.wait(self.doubled_pause(attempt - 1))
+    }
+
+    pub(super) fn doubled_pause(&self, times: u32) -> Duration {
+        let doubled = self.config.first_pause.saturating_mul(1 << times.min(16));
+        doubled.min(self.config.max_pause)
+    }
+
+    pub(super) fn wait(&mut self, pause: Duration) -> Effect {
+        self.waits = self.waits.saturating_add(1);
+        Effect::Wait {
+            pause,
+            id: self.waits,
+        }
+    }
+
+    pub(super) fn resume(&mut self) -> Effect {
+        self.phase = Phase::Settling {
+            last_end: None,
+            waiting: false,
+        };
+        Effect::ReadEnd
+    }
+
+    pub(super) fn fail(&mut self, failure: AppendFailure) -> Effect {
+        self.phase = Phase::Idle;
+        self.in_flight.clear();
+        self.refused = None;
+        Effect::Fail(failure)
+    }
+}
