@@ -162,7 +162,7 @@ mod tests {
     }
 
     #[test]
-    fn what_makes_a_mirrored_topic_read_only_is_not_meant() {
+    fn read_only_acls_never_match() {
         let mut filter = filter(&["*"]);
         let mut topics = NameFilter::default();
         topics.include.push("orders").unwrap();
@@ -178,7 +178,7 @@ mod tests {
     }
 
     #[test]
-    fn what_one_include_matches_is_meant() {
+    fn one_matching_include_selects_a_rule() {
         for (includes, meant) in [
             (&[][..], false),
             (&["*"], true),
@@ -211,7 +211,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_wrong_is_said_in_one_line() {
+    fn an_invalid_filter_gives_a_one_line_error() {
         for (text, wanted) in [
             ("", "a field is empty"),
             ("TOPIC;", "a field is empty"),

@@ -1,4 +1,4 @@
-//! Reads typed values from a TOML document and records every fault with its place. Must not know keys or defaults.
+//! Reads typed values from a TOML document and records every error with its position. Must not know keys or defaults.
 //!
 //! serde stops at the first error, but an operator wants to see all errors at once. So a [`Section`] always returns a value: for a
 //! bad value it records the fault and returns the default.
@@ -11,9 +11,9 @@ use std::time::Duration;
 use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 
-/// One fault of a configuration file.
+/// One error of a configuration file.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Fault {
+pub struct ConfigError {
     /// Path of the file.
     pub file: String,
     /// Line and column, both from 1, if known.
@@ -24,7 +24,7 @@ pub struct Fault {
     pub message: String,
 }
 
-impl fmt::Display for Fault {
+impl fmt::Display for ConfigError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}", self.file)?;
         if let Some((line, column)) = self.place {
@@ -41,16 +41,16 @@ impl fmt::Display for Fault {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub struct ConfigErrors {
     /// The faults.
-    pub faults: Vec<Fault>,
+    pub faults: Vec<ConfigError>,
 }
 
 impl fmt::Display for ConfigErrors {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        for (index, fault) in self.faults.iter().enumerate() {
+        for (index, error) in self.faults.iter().enumerate() {
             if index > 0 {
                 writeln!(f)?;
             }
-            write!(f, "{fault}")?;
+            write!(f, "{error}")?;
         }
         Ok(())
     }
@@ -60,7 +60,7 @@ impl ConfigErrors {
     /// A single fault of the file as a whole.
     pub(crate) fn whole_file(file: &str, message: String) -> Self {
         Self {
-            faults: vec![Fault {
+            faults: vec![ConfigError {
                 file: file.to_owned(),
                 place: None,
                 key: String::new(),
@@ -75,7 +75,7 @@ impl ConfigErrors {
 pub(super) struct Document<'t> {
     file: &'t str,
     text: &'t str,
-    faults: RefCell<Vec<(usize, Fault)>>,
+    faults: RefCell<Vec<(usize, ConfigError)>>,
 }
 
 impl<'t> Document<'t> {
@@ -93,13 +93,13 @@ impl<'t> Document<'t> {
             Ok(root) => Ok((document, root)),
             Err(error) => {
                 let at = error.span().map_or(0, |span| span.start);
-                document.fault(
+                document.report(
                     at,
                     String::new(),
                     format!("not valid TOML: {}", one_line(error.message())),
                 );
                 Err(ConfigErrors {
-                    faults: document.into_faults(),
+                    faults: document.into_errors(),
                 })
             }
         }
@@ -117,21 +117,21 @@ impl<'t> Document<'t> {
     }
 
     /// Records a fault at byte `at`.
-    pub(super) fn fault(&self, at: usize, key: String, message: String) {
-        let fault = Fault {
+    pub(super) fn report(&self, at: usize, key: String, message: String) {
+        let error = ConfigError {
             file: self.file.to_owned(),
             place: Some(self.place(at)),
             key,
             message,
         };
-        self.faults.borrow_mut().push((at, fault));
+        self.faults.borrow_mut().push((at, error));
     }
 
     /// All faults in the order of the file.
-    pub(super) fn into_faults(self) -> Vec<Fault> {
+    pub(super) fn into_errors(self) -> Vec<ConfigError> {
         let mut faults = self.faults.into_inner();
         faults.sort_by_key(|(at, _)| *at);
-        faults.into_iter().map(|(_, fault)| fault).collect()
+        faults.into_iter().map(|(_, error)| error).collect()
     }
 
     fn place(&self, at: usize) -> (usize, usize) {
@@ -320,7 +320,7 @@ impl<'d> Section<'d> {
             return self.texts(key, &[]);
         }
         if self.is_empty_list(key) {
-            self.fault_at_value(
+            self.report_at_value(
                 key,
                 &format!("is an empty list, allowed: at least one entry, such as {example}"),
             );
@@ -434,13 +434,13 @@ impl<'d> Section<'d> {
     }
 
     /// Records a fault of `key` at byte `at`.
-    pub(super) fn fault(&self, key: &str, at: usize, message: &str) {
-        self.document.fault(at, self.key(key), message.to_owned());
+    pub(super) fn report(&self, key: &str, at: usize, message: &str) {
+        self.document.report(at, self.key(key), message.to_owned());
     }
 
     /// Records a fault of `key` at its value, or at the table if the default causes the fault.
-    pub(super) fn fault_at_value(&self, key: &str, message: &str) {
-        self.fault(
+    pub(super) fn report_at_value(&self, key: &str, message: &str) {
+        self.report(
             key,
             self.lookup(key).map_or(self.at, |value| value.span().start),
             message,
@@ -460,7 +460,7 @@ impl<'d> Section<'d> {
                 Some(near) => format!("unknown key; did you mean {near}?"),
                 None => format!("unknown key; allowed here: {}", known.join(", ")),
             };
-            self.fault(found, name.span().start, &message);
+            self.report(found, name.span().start, &message);
         }
     }
 
@@ -491,12 +491,12 @@ impl<'d> Section<'d> {
         let found = self.document.quote(value);
         let kind = value.get_ref().type_str();
         let message = format!("found {found} ({kind}), allowed: {allowed}");
-        self.fault(key, value.span().start, &message);
+        self.report(key, value.span().start, &message);
     }
 
     fn missing(&self, key: &str, example: &str) {
         if !self.is_mute() {
-            self.fault(
+            self.report(
                 key,
                 self.at,
                 &format!("is missing; it must be set, such as {key} = {example}"),

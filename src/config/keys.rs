@@ -55,7 +55,7 @@ pub(super) fn read(root: Section<'_>) -> Config {
     let mut mirrors: Vec<Mirror> = Vec::new();
     let sections = root.sections("mirror");
     if !root.has("mirror") || (sections.is_empty() && root.is_empty_list("mirror")) {
-        root.fault_at_value(
+        root.report_at_value(
             "mirror",
             "no mirror is configured; there must be at least one table [[mirror]]",
         );
@@ -72,7 +72,7 @@ pub(super) fn read(root: Section<'_>) -> Config {
             "{memory_bytes} bytes are less than a mirror.fetch.max_bytes of {largest_fetch_bytes}, allowed: at least that, \
              because an answer must fit"
         );
-        limits.fault_at_value("memory", &message);
+        limits.report_at_value("memory", &message);
     }
     limits.finish();
     root.finish();
@@ -137,7 +137,7 @@ fn read_request_max_bytes(limits: &Section<'_>) -> usize {
     let found = limits.memory(KEY, 1 << 20);
     if !(16 << 10..=100 << 20).contains(&found) {
         let message = format!("found {found} bytes, allowed: from \"16KiB\" to \"100MiB\"");
-        limits.fault_at_value(KEY, &message);
+        limits.report_at_value(KEY, &message);
     }
     found
 }
@@ -157,16 +157,16 @@ fn read_listener(section: Section<'_>) -> Listener {
     sasl.finish();
     let logs_in =
         users_file.is_some() || tls.as_ref().is_some_and(|tls| tls.client_ca_file.is_some());
-    let reach = Reach {
+    let exposure = Exposure {
         secured: tls.is_some() && logs_in,
         insecure,
         remedy: "[listener.tls] with a client_ca_file or with [listener.sasl]",
     };
-    let (bind, _) = read_bind(&section, "127.0.0.1:9494", &reach);
+    let (bind, _) = read_bind(&section, "127.0.0.1:9494", &exposure);
     let advertised = section.optional_text("advertised").and_then(|text| {
         let parsed = read_address(&text.text);
         parsed
-            .map_err(|error| section.fault("advertised", text.at, &error.to_string()))
+            .map_err(|error| section.report("advertised", text.at, &error.to_string()))
             .ok()
     });
     section.finish();
@@ -183,16 +183,16 @@ fn read_http(section: Section<'_>, listener: &Listener) -> Http {
     let insecure = section.flag("insecure", false);
     let tls = read_server_tls(section.section("tls"), false);
     let token = secret(&section, "token_file", "token_env");
-    let reach = Reach {
+    let exposure = Exposure {
         secured: tls.is_some() && token.is_some(),
         insecure,
         remedy: "[http.tls] and a token_file",
     };
-    let (bind, at) = read_bind(&section, "127.0.0.1:9495", &reach);
+    let (bind, at) = read_bind(&section, "127.0.0.1:9495", &exposure);
     if bind.port() != 0 && bind == listener.bind {
         let message =
             format!("{bind} is also the address of listener.bind, allowed: another address");
-        section.fault("bind", at, &message);
+        section.report("bind", at, &message);
     }
     section.finish();
     Http {
@@ -204,30 +204,30 @@ fn read_http(section: Section<'_>, listener: &Listener) -> Http {
 }
 
 /// Decides whether a port may be reachable from other machines.
-struct Reach {
+struct Exposure {
     secured: bool,
     insecure: bool,
     remedy: &'static str,
 }
 
 /// An address to listen on and its place in the file.
-fn read_bind(section: &Section<'_>, default: &str, reach: &Reach) -> (SocketAddr, usize) {
+fn read_bind(section: &Section<'_>, default: &str, exposure: &Exposure) -> (SocketAddr, usize) {
     let text = section.text("bind", default);
     let bind = text.text.parse::<SocketAddr>().unwrap_or_else(|_| {
         let message = format!(
             "found {:?}, allowed: an IP address with a port, such as {default:?}",
             text.text
         );
-        section.fault("bind", text.at, &message);
+        section.report("bind", text.at, &message);
         SocketAddr::from(([127, 0, 0, 1], 0))
     });
-    if !(bind.ip().is_loopback() || reach.insecure || reach.secured) {
+    if !(bind.ip().is_loopback() || exposure.insecure || exposure.secured) {
         let message = format!(
             "other machines can reach {bind} without TLS and login, allowed: a loopback address, or this address together with {}, or \
              with insecure = true",
-            reach.remedy
+            exposure.remedy
         );
-        section.fault("bind", text.at, &message);
+        section.report("bind", text.at, &message);
     }
     (bind, text.at)
 }
@@ -239,7 +239,7 @@ fn read_state(section: Section<'_>) -> State {
             "found {:?}, allowed: a topic name, 1 to 249 of the characters a-z A-Z 0-9 . _ -",
             topic.text
         );
-        section.fault("topic", topic.at, &message);
+        section.report("topic", topic.at, &message);
     }
     let state = State {
         topic: topic.text,
@@ -275,7 +275,7 @@ fn read_log(section: Section<'_>) -> Log {
              \"info,truemirror::kafka=debug\"",
             level.text
         );
-        section.fault("level", level.at, &message);
+        section.report("level", level.at, &message);
     }
     let choices = [("\"text\"", LogFormat::Text), ("\"json\"", LogFormat::Json)];
     let format = section.choice("format", LogFormat::Text, &choices);
@@ -362,10 +362,10 @@ fn check_name(section: &Section<'_>, name: &Text, earlier: &[Mirror]) {
         let message = format!(
             "found {text:?}, allowed: 1 to {LONGEST_NAME} of the characters a-z A-Z 0-9 . _ - but not \".\" or \"..\""
         );
-        section.fault("name", name.at, &message);
+        section.report("name", name.at, &message);
     }
     if earlier.iter().any(|mirror| mirror.name == text) {
-        section.fault(
+        section.report(
             "name",
             name.at,
             &format!("{text:?} is the name of an earlier mirror, allowed: a unique name"),
@@ -381,7 +381,7 @@ fn read_source(section: Section<'_>, destination: &Destination) -> Source {
                 "{server} is also a bootstrap server of [destination], allowed: another cluster, because the copy has the same topic \
                  names"
             );
-            section.fault("bootstrap_servers", *at, &message);
+            section.report("bootstrap_servers", *at, &message);
         }
     }
     let source = Source {
@@ -402,9 +402,9 @@ fn read_servers(section: &Section<'_>) -> Vec<(Address, usize)> {
             Err(error) if text.text.contains(',') => {
                 let servers: Vec<&str> = text.text.split(',').map(str::trim).collect();
                 let message = format!("{error}; write each server as a separate text: {servers:?}");
-                section.fault(KEY, text.at, &message);
+                section.report(KEY, text.at, &message);
             }
-            Err(error) => section.fault(KEY, text.at, &error.to_string()),
+            Err(error) => section.report(KEY, text.at, &error.to_string()),
         }
     }
     servers
@@ -460,7 +460,7 @@ fn read_acls(section: Section<'_>) -> AclFilter {
                  \"TOPIC;orders-.*;READ;ALLOW;User:.*\"",
                 text.text
             );
-            section.fault(KEY, text.at, &message);
+            section.report(KEY, text.at, &message);
         }
     }
     section.finish();
@@ -480,7 +480,7 @@ fn read_replication_factor(section: &Section<'_>) -> i16 {
     const ALLOWED: &str = "-1 (the destination's default) or a whole number from 1 to 32767";
     let found = section.integer(KEY, -1, -1..=i64::from(i16::MAX), ALLOWED);
     if found == 0 {
-        section.fault_at_value(KEY, &format!("found 0, allowed: {ALLOWED}"));
+        section.report_at_value(KEY, &format!("found 0, allowed: {ALLOWED}"));
     }
     i16::try_from(found).unwrap_or(-1)
 }
@@ -493,7 +493,7 @@ fn read_patterns(section: &Section<'_>, key: &'static str, texts: Vec<Text>) -> 
                 "found {:?} ({reason}), allowed: a regular expression for whole names",
                 text.text
             );
-            section.fault(key, text.at, &message);
+            section.report(key, text.at, &message);
         }
     }
     patterns
@@ -524,7 +524,7 @@ fn read_fetch(section: Section<'_>, request_timeout: Duration) -> Fetch {
                 "{bytes} bytes are more than max_bytes ({}), allowed: at most that",
                 fetch.max_bytes
             );
-            section.fault_at_value(key, &message);
+            section.report_at_value(key, &message);
         }
     }
     if fetch.max_wait >= request_timeout {
@@ -533,7 +533,7 @@ fn read_fetch(section: Section<'_>, request_timeout: Duration) -> Fetch {
             humantime::format_duration(fetch.max_wait),
             humantime::format_duration(request_timeout)
         );
-        section.fault_at_value("max_wait", &message);
+        section.report_at_value("max_wait", &message);
     }
     section.finish();
     fetch
@@ -593,7 +593,7 @@ fn read_policy(section: Section<'_>, destination: &Destination) -> Policy {
         rescue: section.flag("rescue", true),
     };
     if policy.on_divergence == OnDivergence::Truncate && destination.takeover.is_none() {
-        section.fault_at_value(
+        section.report_at_value(
             "on_divergence",
             "\"truncate\" needs the table [destination.takeover], because truemirror must join the brokers of the destination to do it",
         );
@@ -620,7 +620,7 @@ fn read_retry(section: Section<'_>) -> RetryPolicy {
             humantime::format_duration(retry.max),
             humantime::format_duration(retry.initial)
         );
-        section.fault_at_value("max", &message);
+        section.report_at_value("max", &message);
     }
     section.finish();
     retry

@@ -22,7 +22,7 @@ use std::time::Duration;
 pub use self::acls::AclFilter;
 pub use self::changes::Changes;
 use self::document::Document;
-pub use self::document::{ConfigErrors, Fault};
+pub use self::document::{ConfigError, ConfigErrors};
 pub use self::filter::{NameFilter, NamePatterns};
 pub use self::security::{
     ClientTls, Identity, Login, Oauth, OauthClient, Sasl, SecretSource, Security, ServerTls,
@@ -84,7 +84,7 @@ pub struct Destination {
 pub struct Connection {
     /// The client name in logs and quotas of brokers.
     pub client_id: String,
-    /// Time limit of an answer.
+    /// Time limit of a response.
     pub request_timeout: Duration,
     /// Time limit of connecting, with TLS and login.
     pub connect_timeout: Duration,
@@ -273,22 +273,22 @@ pub struct Quotas {
 pub struct Fetch {
     /// Long polls at each source broker.
     pub fetchers_per_broker: usize,
-    /// Maximum bytes of an answer.
+    /// Maximum bytes of a response.
     pub max_bytes: i32,
-    /// Maximum bytes of one partition in an answer, at most `max_bytes`.
+    /// Maximum bytes of one partition in a response, at most `max_bytes`.
     pub partition_max_bytes: i32,
-    /// The file names `max_bytes` or `partition_max_bytes`. Both then limit the answers for a backlog, too.
+    /// The file names `max_bytes` or `partition_max_bytes`. Both then limit the responses for a backlog, too.
     pub has_fixed_sizes: bool,
-    /// A broker delays its answer until it has this many bytes, at most for `max_wait`.
+    /// A broker delays its response until it has this many bytes, at most for `max_wait`.
     pub min_bytes: i32,
-    /// Maximum delay of an answer, below the request timeout.
+    /// Maximum delay of a response, below the request timeout.
     pub max_wait: Duration,
     /// Maximum bytes that this process fetches in a second. Default: no limit.
     pub max_bytes_per_second: Option<usize>,
 }
 
 impl Fetch {
-    /// The sizes of an answer and of a partition in it, with at most `bytes`.
+    /// The sizes of a response and of a partition in it, with at most `bytes`.
     pub fn sizes(&self, bytes: usize) -> (usize, usize) {
         let at_most = |limit| usize::try_from(limit).unwrap_or(bytes).min(bytes).max(1);
         (at_most(self.max_bytes), at_most(self.partition_max_bytes))
@@ -484,7 +484,7 @@ fn parse<T>(
 ) -> Result<T, ConfigErrors> {
     let (document, table) = Document::parse(file, text)?;
     let found = read(document.root(table.get_ref()));
-    let faults = document.into_faults();
+    let faults = document.into_errors();
     if faults.is_empty() {
         Ok(found)
     } else {
@@ -521,3 +521,4 @@ fn read_file(path: &Path) -> Result<(String, String), ConfigErrors> {
 }
 
 renamed!(HostPort = Address);
+renamed!(Fault = ConfigError);

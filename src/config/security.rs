@@ -175,7 +175,7 @@ pub(super) fn read_security(section: Section<'_>) -> Security {
     let login = read_sasl(&section, sasl);
     let misplaced = |keys: &[&str], wanted: &str| {
         for key in keys.iter().filter(|key| section.has(key)) {
-            section.fault_at_value(
+            section.report_at_value(
                 key,
                 &format!("has no effect without protocol = {wanted}, allowed: set that protocol, or remove the key"),
             );
@@ -230,7 +230,7 @@ enum Mechanism {
 }
 
 /// Reads the login, if the protocol has one. Reads all keys in any case, because unread keys count as unknown.
-fn read_sasl(section: &Section<'_>, asked: bool) -> Option<Sasl> {
+fn read_sasl(section: &Section<'_>, requested: bool) -> Option<Sasl> {
     const MECHANISMS: [(&str, Mechanism); 4] = [
         ("\"SCRAM-SHA-512\"", Mechanism::ScramSha512),
         ("\"SCRAM-SHA-256\"", Mechanism::ScramSha256),
@@ -251,7 +251,7 @@ fn read_sasl(section: &Section<'_>, asked: bool) -> Option<Sasl> {
     let ca_file = path(section, "oauth_ca_file");
     let fetched = read_fetched_token(section);
     let extensions = read_extensions(section);
-    if !asked {
+    if !requested {
         return None;
     }
     if mechanism == Mechanism::OauthBearer {
@@ -267,7 +267,7 @@ fn read_sasl(section: &Section<'_>, asked: bool) -> Option<Sasl> {
                     "found {:?}, allowed: a URL, such as \"https://login.example.org/oauth2/token\"",
                     url.text
                 );
-                section.fault("oauth_token_url", url.at, &message);
+                section.report("oauth_token_url", url.at, &message);
             }
             good
         });
@@ -323,16 +323,16 @@ fn read_fetched_token(section: &Section<'_>) -> Option<TokenOrigin> {
     let mut there = ORIGINS.into_iter().filter(|key| section.has(key));
     if let (Some(first), Some(second)) = (there.next(), there.next()) {
         let message = format!("{first} is also set, allowed: only one origin of tokens");
-        section.fault_at_value(second, &message);
+        section.report_at_value(second, &message);
     }
     if section.has("oauth_token_command") && command.first().is_none_or(|one| one.text.is_empty()) {
         let message = "has no program, allowed: a program and its arguments, such as [\"/usr/local/bin/kafka-token\", \"eu-west-1\"]";
-        section.fault_at_value("oauth_token_command", message);
+        section.report_at_value("oauth_token_command", message);
     }
-    let words = command.into_iter().map(|one| one.text).collect();
+    let text = command.into_iter().map(|one| one.text).collect();
     let command = section
         .has("oauth_token_command")
-        .then_some(TokenOrigin::Command(words));
+        .then_some(TokenOrigin::Command(text));
     file.map(TokenOrigin::File).or(command)
 }
 
@@ -354,7 +354,7 @@ fn read_extensions(section: &Section<'_>) -> Vec<(String, String)> {
                     "found {:?}, allowed: name=value, the name of ASCII letters and not \"auth\", such as \"logicalCluster=lkc-1234\"",
                     one.text
                 );
-                section.fault(KEY, one.at, &message);
+                section.report(KEY, one.at, &message);
             }
         }
     }
@@ -422,7 +422,7 @@ pub(super) fn secret(
         .map(|text| SecretSource::Env(text.text));
     if path.is_some() && variable.is_some() {
         let message = format!("{file} is also set, allowed: only one of both keys");
-        section.fault_at_value(env, &message);
+        section.report_at_value(env, &message);
     }
     path.or(variable)
 }

@@ -41,7 +41,7 @@ pub(super) fn read_takeover(section: Section<'_>) -> Option<Takeover> {
     for text in section.required_texts("controllers", "[\"controller-1.example.org:9093\"]") {
         match read_address(&text.text) {
             Ok(controller) => controllers.push(controller),
-            Err(error) => section.fault("controllers", text.at, &error.to_string()),
+            Err(error) => section.report("controllers", text.at, &error.to_string()),
         }
     }
     section.require(section.has("broker_id"), "broker_id", "900");
@@ -55,13 +55,13 @@ pub(super) fn read_takeover(section: Section<'_>) -> Option<Takeover> {
                 "found {:?}, allowed: an IP address of this host that the brokers reach, with a port, such as {BIND}",
                 text.text
             );
-            section.fault("bind", text.at, &message);
+            section.report("bind", text.at, &message);
         }
         bind
     });
     let advertised = section.optional_text("advertised").and_then(|text| {
         read_address(&text.text)
-            .map_err(|error| section.fault("advertised", text.at, &error.to_string()))
+            .map_err(|error| section.report("advertised", text.at, &error.to_string()))
             .ok()
     });
     section.finish();

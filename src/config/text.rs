@@ -37,7 +37,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_editors_save_is_read_or_refused_by_name() {
+    fn encodings_of_editors_are_read_or_refused_by_name() {
         let text = "a = \"ü😀\"\r\n";
         let utf16 = |unit: fn(u16) -> [u8; 2]| text.encode_utf16().flat_map(unit).collect();
         let little: Vec<u8> = utf16(u16::to_le_bytes);

@@ -30,19 +30,19 @@ const RETRIES: Backoff = Backoff {
 };
 
 /// Failed loads in a row before a WARN line. An election takes fewer.
-const FAILURES_SAID: u32 = 8;
+const FAILURES_BEFORE_WARNING: u32 = 8;
 
 /// Pause after another process took over a partition that the group still assigns to us. The group catches up in this time.
 const DEPOSED_PAUSE: Duration = Duration::from_secs(5);
 
-/// Pause between two looks at a lease that has ended.
+/// Pause between two checks at a lease that has ended.
 const LEASE_PAUSE: Duration = Duration::from_millis(100);
 
 /// Called when the records of a request are in the log. Dropped if their outcome is unknown.
-pub(super) type Answer = Box<dyn FnOnce() + Send>;
+pub(super) type Reply = Box<dyn FnOnce() + Send>;
 
-/// One request: changes a draft and returns the answer. If the job is dropped, its caller gets an error and retries.
-pub(super) struct Job(pub(super) Box<dyn FnOnce(&mut Draft<'_>) -> Answer + Send>);
+/// One request: changes a draft and returns the response. If the job is dropped, its caller gets an error and retries.
+pub(super) struct Job(pub(super) Box<dyn FnOnce(&mut Draft<'_>) -> Reply + Send>);
 
 /// The coordinating process.
 #[derive(Clone, Debug)]
@@ -100,7 +100,7 @@ impl Actor {
                 Ok(()) => return,
                 Err(error) => {
                     failures = failures.saturating_add(1);
-                    if failures == FAILURES_SAID {
+                    if failures == FAILURES_BEFORE_WARNING {
                         warn!(
                             partition = self.index, error = %chain(&error),
                             "cannot load a state partition, retrying; commands for its mirrors fail until then"
@@ -185,7 +185,7 @@ impl Actor {
                 }
                 Some(jobs) => {
                     let mut draft = Draft::new(shard);
-                    let answers: Vec<Answer> =
+                    let results: Vec<Reply> =
                         jobs.into_iter().map(|job| (job.0)(&mut draft)).collect();
                     let records = draft.into_records();
                     if !records.is_empty() {
@@ -197,8 +197,8 @@ impl Actor {
                             );
                         })?;
                     }
-                    for answer in answers {
-                        answer();
+                    for response in results {
+                        response();
                     }
                 }
                 None if !(self.may_decide)() => repeat_at = Instant::now() + LEASE_PAUSE,
@@ -241,7 +241,7 @@ async fn load(log: &mut StateLog, jobs: &mut mpsc::Receiver<Job>) -> Result<Shar
         tokio::select! {
             biased;
             loaded = &mut loading => return loaded,
-            Some(_told_to_come_again) = jobs.recv() => {}
+            Some(_dropped) = jobs.recv() => {}
         }
     }
 }
@@ -252,7 +252,7 @@ async fn refuse(jobs: &mut mpsc::Receiver<Job>, pause: Duration) {
     loop {
         tokio::select! {
             () = sleep_until(until) => return,
-            Some(_told_to_come_again) = jobs.recv() => {}
+            Some(_dropped) = jobs.recv() => {}
         }
     }
 }

@@ -57,7 +57,7 @@ impl ReadModel {
 }
 
 impl Handle {
-    /// All records of the mirror about groups. The answer gives the right to decide by them.
+    /// All records of the mirror about groups. The response gives the right to decide by them.
     pub(crate) async fn group_records(
         &self,
         mirror: &Arc<str>,

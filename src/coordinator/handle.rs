@@ -48,16 +48,16 @@ pub enum Unavailable {
     OtherGeneration,
 }
 
-/// The answer to a write: the new state epoch, or an error.
+/// The response to a write: the new state epoch, or an error.
 pub type WriteResponse = Result<Result<i32, Refusal>, Unavailable>;
 
-/// The answer to a read: the state, and the offset of the last stop, if they exist.
+/// The response to a read: the state, and the offset of the last stop, if they exist.
 pub type ReadResponse =
     Result<(Option<PartitionValue>, Option<LastMirrorEpochsValue>), Unavailable>;
 
 /// One state partition of ours.
 #[derive(Clone, Debug)]
-pub(super) struct Seat {
+pub(super) struct ShardHandle {
     pub(super) jobs: mpsc::Sender<Job>,
     /// Its actor's [`Membership::gaps`](crate::kafka::group::Membership::gaps).
     pub(super) gaps: u64,
@@ -66,7 +66,7 @@ pub(super) struct Seat {
 /// Reads and changes states of mirrors. Cheap to clone. After [`Unavailable`], the caller retries.
 #[derive(Clone)]
 pub struct Handle {
-    pub(super) seats: watch::Receiver<Arc<BTreeMap<i32, Seat>>>,
+    pub(super) shards: watch::Receiver<Arc<BTreeMap<i32, ShardHandle>>>,
     pub(super) loaded: watch::Receiver<BTreeSet<i32>>,
     pub(super) model: ReadModel,
     pub(super) membership: watch::Receiver<Arc<Membership>>,
@@ -90,8 +90,8 @@ impl Handle {
     /// State partitions of this process that are not loaded yet.
     pub fn loading(&self) -> Vec<i32> {
         let loaded = self.loaded.borrow();
-        let seats = self.seats.borrow();
-        seats
+        let shards = self.shards.borrow();
+        shards
             .keys()
             .filter(|index| !loaded.contains(index))
             .copied()
@@ -108,14 +108,14 @@ impl Handle {
         let unread = self.model.unread();
         let loading = self.loading();
         (0..self.model.partitions())
-            .filter(|place| !unread.contains(place) && !loading.contains(place))
+            .filter(|shard_index| !unread.contains(shard_index) && !loading.contains(shard_index))
             .count()
     }
 
-    /// Runs `act` in the actor of a state partition of this process. `place` gets the number of state partitions.
+    /// Runs `act` in the actor of a state partition of this process. `shard_index` gets the number of state partitions.
     pub(super) async fn submit<T: Send + 'static>(
         &self,
-        place: impl FnOnce(i32) -> i32 + Send,
+        shard_index: impl FnOnce(i32) -> i32 + Send,
         act: impl FnOnce(&mut Draft<'_>) -> T + Send + 'static,
     ) -> Result<T, Unavailable> {
         let count = self.model.partitions();
@@ -123,22 +123,24 @@ impl Handle {
             return Err(Unavailable::NoCoordinator);
         }
         let jobs = {
-            let seats = self.seats.borrow();
-            let seat = seats.get(&place(count)).ok_or(Unavailable::NoCoordinator)?;
-            seat.jobs.clone()
+            let shards = self.shards.borrow();
+            let shard = shards
+                .get(&shard_index(count))
+                .ok_or(Unavailable::NoCoordinator)?;
+            shard.jobs.clone()
         };
-        let (answer, answered) = oneshot::channel();
+        let (response, receiver) = oneshot::channel();
         let job = Job(Box::new(move |draft| {
             let outcome = act(draft);
             Box::new(move || {
-                let _nobody_waits = answer.send(outcome);
+                let _caller_gone = response.send(outcome);
             })
         }));
         jobs.try_send(job).map_err(|error| match error {
             mpsc::error::TrySendError::Full(_) => Unavailable::Busy,
             mpsc::error::TrySendError::Closed(_) => Unavailable::NoCoordinator,
         })?;
-        answered.await.map_err(|_| Unavailable::Loading)
+        receiver.await.map_err(|_| Unavailable::Loading)
     }
 
     /// Runs `act` in the actor that has the record of the mirror, and returns when its records are in the log.
@@ -148,13 +150,14 @@ impl Handle {
         act: impl FnOnce(&mut Draft<'_>, &Arc<str>) -> T + Send + 'static,
     ) -> Result<T, Unavailable> {
         let name = Arc::clone(mirror);
-        let place = |count| route::of_mirror(mirror, count);
-        self.submit(place, move |draft| act(draft, &name)).await
+        let shard_index = |count| route::of_mirror(mirror, count);
+        self.submit(shard_index, move |draft| act(draft, &name))
+            .await
     }
 
     /// The address of the coordinator of a state partition, if it is another process.
-    pub(super) fn elsewhere(&self, place: i32) -> Option<Address> {
-        let value = self.model.coordinator(place)?;
+    pub(super) fn elsewhere(&self, shard_index: i32) -> Option<Address> {
+        let value = self.model.coordinator(shard_index)?;
         (value.incarnation != self.incarnation)
             .then(|| value.address.parse().ok())
             .flatten()
@@ -171,9 +174,9 @@ impl Handle {
     }
 
     /// True if the record of the mirror belongs to one of these state partitions.
-    fn is_home(&self, mirror: &str, places: &BTreeSet<i32>) -> bool {
+    fn is_home(&self, mirror: &str, shard_indexes: &BTreeSet<i32>) -> bool {
         let count = self.model.partitions();
-        count > 0 && places.contains(&route::of_mirror(mirror, count))
+        count > 0 && shard_indexes.contains(&route::of_mirror(mirror, count))
     }
 
     /// Runs `here` if this process coordinates the mirror, else `elsewhere`, which waits for the coordinator. Cancels `elsewhere` if this
@@ -200,13 +203,13 @@ impl Handle {
         mirror: &str,
         request: &R,
     ) -> Option<Result<R::Response, Unavailable>> {
-        let place = route::of_mirror(mirror, self.model.partitions());
-        if self.seats.borrow().contains_key(&place) {
+        let shard_index = route::of_mirror(mirror, self.model.partitions());
+        if self.shards.borrow().contains_key(&shard_index) {
             return None;
         }
-        let address = self.elsewhere(place)?;
-        let answer = self.peers.call(&address, request, PEER_TIMEOUT).await;
-        Some(answer.map_err(|error| {
+        let address = self.elsewhere(shard_index)?;
+        let response = self.peers.call(&address, request, PEER_TIMEOUT).await;
+        Some(response.map_err(|error| {
             debug!(peer = %address, error = %chain(&error), "the coordinator does not answer");
             Unavailable::NoCoordinator
         }))
@@ -355,7 +358,7 @@ impl Handle {
         .await
     }
 
-    /// The topics that are mirrored and held now. The answer gives the right to change their configs.
+    /// The topics that are mirrored and held now. The response gives the right to change their configs.
     pub async fn held_topics(
         &self,
         mirror: Arc<str>,
@@ -369,7 +372,7 @@ impl Handle {
         .await
     }
 
-    /// The record of a topic that this process coordinates. The answer gives the right to decide by it.
+    /// The record of a topic that this process coordinates. The response gives the right to decide by it.
     pub async fn topic_here(
         &self,
         mirror: Arc<str>,
@@ -484,7 +487,7 @@ impl Handle {
     /// Where nobody coordinates anything.
     pub(crate) fn of_nobody(metrics: Metrics) -> Self {
         Self {
-            seats: watch::Sender::default().subscribe(),
+            shards: watch::Sender::default().subscribe(),
             loaded: watch::Sender::default().subscribe(),
             model: ReadModel::default(),
             membership: watch::Sender::default().subscribe(),
@@ -520,7 +523,7 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn who_comes_to_coordinate_a_mirror_waits_for_nobody_else() {
+    async fn a_new_coordinator_stops_waiting_for_another_process() {
         let loaded = watch::Sender::default();
         let handle = Handle {
             loaded: loaded.subscribe(),

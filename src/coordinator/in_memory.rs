@@ -9,7 +9,7 @@ use tokio::time::sleep;
 use tokio_util::task::TaskTracker;
 
 use super::actor::Job;
-use super::handle::{Handle, Seat};
+use super::handle::{Handle, ShardHandle};
 use super::model::ReadModel;
 use crate::domain::shard::{Draft, Shard};
 use crate::domain::state_topic::values::StateRecord;
@@ -39,9 +39,9 @@ impl InMemory {
         mut fate: impl FnMut() -> (Duration, bool, bool) + Send + 'static,
     ) -> Handle {
         let (jobs, mut queue) = mpsc::channel::<Job>(64);
-        let seats = BTreeMap::from([(0, Seat { jobs, gaps: 0 })]);
+        let shards = BTreeMap::from([(0, ShardHandle { jobs, gaps: 0 })]);
         let handle = Handle {
-            seats: watch::Sender::new(Arc::new(seats)).subscribe(),
+            shards: watch::Sender::new(Arc::new(shards)).subscribe(),
             loaded: watch::Sender::new(BTreeSet::from([0])).subscribe(),
             membership: self.0.lock().unwrap().membership.subscribe(),
             ..Handle::of_nobody(metrics)
@@ -58,9 +58,9 @@ impl InMemory {
                 let (pause, is_done, is_answered) = fate();
                 sleep(pause).await;
                 if is_done {
-                    let answer = states.carry_out(job);
+                    let response = states.carry_out(job);
                     if is_answered {
-                        answer();
+                        response();
                     }
                 }
             }
@@ -80,10 +80,10 @@ impl InMemory {
         self.0.lock().unwrap().membership.borrow().generation
     }
 
-    fn carry_out(&self, job: Job) -> super::actor::Answer {
+    fn carry_out(&self, job: Job) -> super::actor::Reply {
         let mut inner = self.0.lock().unwrap();
         let mut draft = Draft::new(&inner.shard);
-        let answer = (job.0)(&mut draft);
+        let response = (job.0)(&mut draft);
         for record in draft.into_records() {
             let offset = i64::try_from(inner.log.len()).unwrap();
             inner.shard.apply(offset, record.clone());
@@ -92,6 +92,6 @@ impl InMemory {
             }
             inner.log.push(record);
         }
-        answer
+        response
     }
 }

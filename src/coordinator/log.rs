@@ -207,8 +207,8 @@ impl StateLog {
     /// a new topic of the same name.
     pub(super) async fn confirm_topic(&self) -> Result<(), LogError> {
         let name = &self.partition.topic;
-        let asked = self.cluster.refresh(Topics::Named(vec![Arc::clone(name)]));
-        let metadata = asked.await.map_err(|source| LogError::Metadata {
+        let refresh = self.cluster.refresh(Topics::Named(vec![Arc::clone(name)]));
+        let metadata = refresh.await.map_err(|source| LogError::Metadata {
             partition: self.partition.clone(),
             source,
         })?;

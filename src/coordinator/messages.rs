@@ -47,7 +47,7 @@ pub fn refused(refusal: &Refusal) -> (ErrorCode, Option<Arc<str>>) {
 }
 
 /// A peer's error code as a refusal or a temporary error.
-fn meaning(code: ErrorCode, words: Option<Arc<str>>) -> Result<Refusal, Unavailable> {
+fn meaning(code: ErrorCode, message: Option<Arc<str>>) -> Result<Refusal, Unavailable> {
     match code {
         ErrorCode::NOT_COORDINATOR => Err(Unavailable::NoCoordinator),
         ErrorCode::COORDINATOR_NOT_AVAILABLE => Err(Unavailable::Busy),
@@ -56,7 +56,7 @@ fn meaning(code: ErrorCode, words: Option<Arc<str>>) -> Result<Refusal, Unavaila
             Err(Unavailable::Loading)
         }
         code => Ok(Refusal::Elsewhere(
-            words.unwrap_or_else(|| code.to_string().into()),
+            message.unwrap_or_else(|| code.to_string().into()),
         )),
     }
 }
@@ -126,23 +126,23 @@ pub(super) fn write_request(
     }
 }
 
-/// The answer to each write, by partition.
-pub(super) fn write_answers(
+/// The response to each write, by partition.
+pub(super) fn write_results(
     response: WriteMirrorStatesResponse,
 ) -> BTreeMap<TopicPartition, WriteResponse> {
-    let mut answers = BTreeMap::new();
+    let mut results = BTreeMap::new();
     for topic in response.topics {
         for one in topic.partitions {
             let partition = TopicPartition::of(&topic.name, one.partition_index);
-            let answer = if one.error_code.is_none() {
+            let result = if one.error_code.is_none() {
                 Ok(Ok(one.state_epoch))
             } else {
                 meaning(one.error_code, one.error_message).map(Err)
             };
-            answers.insert(partition, answer);
+            results.insert(partition, result);
         }
     }
-    answers
+    results
 }
 
 /// A read request for partitions of one mirror.
@@ -163,21 +163,21 @@ pub(super) fn read_request(mirror: &Arc<str>, keys: &[MirrorPartition]) -> ReadM
     }
 }
 
-/// The answer to each read, by partition.
-pub(super) fn read_answers(
+/// The response to each read, by partition.
+pub(super) fn read_results(
     response: ReadMirrorStatesResponse,
 ) -> BTreeMap<TopicPartition, ReadResponse> {
-    let mut answers = BTreeMap::new();
+    let mut results = BTreeMap::new();
     for topic in response.topics {
         for one in topic.partitions {
             let partition = TopicPartition::of(&topic.name, one.partition_index);
-            answers.insert(partition, read_answer(one));
+            results.insert(partition, read_state(one));
         }
     }
-    answers
+    results
 }
 
-fn read_answer(one: ReadMirrorStatesPartitionResult) -> ReadResponse {
+fn read_state(one: ReadMirrorStatesPartitionResult) -> ReadResponse {
     if !one.error_code.is_none() {
         return Err(meaning(one.error_code, None)
             .err()
@@ -200,9 +200,9 @@ fn read_answer(one: ReadMirrorStatesPartitionResult) -> ReadResponse {
     Ok((known.then_some(value), last))
 }
 
-/// The answer to one read.
-pub fn read_result(index: i32, answer: ReadResponse) -> ReadMirrorStatesPartitionResult {
-    match answer {
+/// The response to one read.
+pub fn read_result(index: i32, response: ReadResponse) -> ReadMirrorStatesPartitionResult {
+    match response {
         Ok((state, last)) => {
             let state_epoch = state.as_ref().map_or(-1, |value| value.state_epoch);
             let value = state.unwrap_or_default();
@@ -238,9 +238,9 @@ pub fn read_result(index: i32, answer: ReadResponse) -> ReadMirrorStatesPartitio
     }
 }
 
-/// The answer to one write.
-pub fn write_result(index: i32, answer: WriteResponse) -> WriteMirrorStatesPartitionResult {
-    let (state_epoch, (error_code, error_message)) = match answer {
+/// The response to one write.
+pub fn write_result(index: i32, response: WriteResponse) -> WriteMirrorStatesPartitionResult {
+    let (state_epoch, (error_code, error_message)) = match response {
         Ok(Ok(state_epoch)) => (state_epoch, (ErrorCode::NONE, None)),
         Ok(Err(refusal)) => (-1, refused(&refusal)),
         Err(reason) => (-1, unavailable(reason)),
@@ -319,7 +319,7 @@ mod tests {
     }
 
     #[test]
-    fn answers_come_back_as_they_were_given() {
+    fn responses_survive_a_round_trip() {
         let refusal = Refusal::UnknownTopic;
         for (given, wanted) in [
             (Ok(Ok(5)), Ok(Ok(5))),
@@ -341,8 +341,8 @@ mod tests {
                 }],
                 ..WriteMirrorStatesResponse::default()
             };
-            let answers = write_answers(response);
-            assert_eq!(answers.get(&key(4).partition), Some(&wanted));
+            let results = write_results(response);
+            assert_eq!(results.get(&key(4).partition), Some(&wanted));
         }
         let value = PartitionValue {
             state: PartitionState::Failed,
@@ -356,7 +356,7 @@ mod tests {
             Ok((None, None)),
             Err(Unavailable::Loading),
         ] {
-            assert_eq!(read_answer(read_result(0, given.clone())), given);
+            assert_eq!(read_state(read_result(0, given.clone())), given);
         }
     }
 }

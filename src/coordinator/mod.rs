@@ -12,7 +12,7 @@
 //!
 //! The log is the truth, and memory is a cache of it. If the log is gone, the memory of the running processes replaces it.
 //!
-//! - Each process detects the deletion itself: two metadata answers in a row lack the topic or have another id. The process logs an
+//! - Each process detects the deletion itself: two metadata responses in a row lack the topic or have another id. The process logs an
 //!   ERROR, ends its coordinators (callers retry), and creates the topic again, unless another process was faster. Copying goes on,
 //!   because it depends on the destination logs and not on the states.
 //! - The read model keeps the states of the lost log. It drops them, per state partition, when a coordinator has taken over the new log.
@@ -55,7 +55,7 @@ use tracing::{error, info, warn};
 use self::actor::{Actor, Identity, Job};
 pub use self::earlier::Earlier;
 pub(crate) use self::groups::LastRounds;
-use self::handle::Seat;
+use self::handle::ShardHandle;
 pub use self::handle::{Handle, ReadResponse, Unavailable, WriteResponse};
 #[cfg(test)]
 pub(crate) use self::in_memory::InMemory;
@@ -162,7 +162,7 @@ enum Ended {
 #[derive(Debug)]
 pub struct Coordinators {
     parts: CoordinatorParts,
-    seats: watch::Sender<Arc<BTreeMap<i32, Seat>>>,
+    shards: watch::Sender<Arc<BTreeMap<i32, ShardHandle>>>,
     loaded: watch::Sender<BTreeSet<i32>>,
     model: ReadModel,
 }
@@ -170,11 +170,11 @@ pub struct Coordinators {
 impl Coordinators {
     /// The coordinators of this process, and the handle to call them.
     pub fn new(parts: CoordinatorParts) -> (Self, Handle) {
-        let seats = watch::Sender::new(Arc::default());
+        let shards = watch::Sender::new(Arc::default());
         let loaded = watch::Sender::new(BTreeSet::new());
         let model = ReadModel::default();
         let handle = Handle {
-            seats: seats.subscribe(),
+            shards: shards.subscribe(),
             loaded: loaded.subscribe(),
             model: model.clone(),
             membership: parts.group.membership(),
@@ -184,7 +184,7 @@ impl Coordinators {
         };
         let coordinators = Self {
             parts,
-            seats,
+            shards,
             loaded,
             model,
         };
@@ -195,23 +195,23 @@ impl Coordinators {
     /// is deleted.
     pub async fn run(self, stop: CancellationToken) {
         let mut ids = TopicIds::default();
-        let mut said = None;
+        let mut logged = None;
         loop {
             let id = tokio::select! {
                 () = stop.cancelled() => return,
                 id = self.prepare(&ids) => id,
-                never = self.let_go() => match never {},
+                never = self.release_until_topic_exists() => match never {},
             };
             if ids.found(id) {
                 self.model.begin(self.parts.topic.partitions);
             }
-            if said.is_some() {
+            if logged.is_some() {
                 info!(topic = %self.parts.topic.name, topic_id = %id, "the state topic exists again");
             }
             if self.coordinate(id, &ids, &stop).await == Ended::Stopped {
                 return;
             }
-            if said.replace(id) != Some(id) {
+            if logged.replace(id) != Some(id) {
                 error!(
                     topic = %self.parts.topic.name, topic_id = %id,
                     "the state topic was deleted; truemirror creates it again and restores the states from memory. Do not restart \
@@ -236,42 +236,42 @@ impl Coordinators {
         following.spawn(tail.run(until.clone()));
         let lost = topic::until_lost(&self.parts.cluster, &self.parts.topic.name, ids);
         tokio::pin!(lost);
-        let told = self.tell_loaded();
-        tokio::pin!(told);
+        let reported = self.log_loaded();
+        tokio::pin!(reported);
         let mut actors: JoinSet<i32> = JoinSet::new();
         let mut running: BTreeMap<i32, CancellationToken> = BTreeMap::new();
         let mut membership = self.parts.group.membership();
         let mut changes = self.model.watch();
-        let mut look_at = None;
+        let mut check_at = None;
         let mut marked = BTreeMap::new();
         let ended = loop {
             let now = Arc::clone(&membership.borrow_and_update());
-            self.seat(id, &now, &mut running, &mut actors, &until);
-            self.give_up(&now, &running);
+            self.reconcile_actors(id, &now, &mut running, &mut actors, &until);
+            self.release_revoked(&now, &running);
             tokio::select! {
                 () = stop.cancelled() => break Ended::Stopped,
                 () = &mut lost => break Ended::TopicLost,
-                never = &mut told => match never {},
+                never = &mut reported => match never {},
                 Ok(()) = membership.changed() => {}
                 // If this process still has the state partition, the next round starts another actor.
                 Some(Ok(index)) = actors.join_next() => {
                     running.remove(&index);
                 }
-                Ok(()) = changes.changed(), if look_at.is_none() => {
-                    look_at = Some(Instant::now() + FORGET_PAUSE);
+                Ok(()) = changes.changed(), if check_at.is_none() => {
+                    check_at = Some(Instant::now() + FORGET_PAUSE);
                 }
-                () = sleep_until(look_at.unwrap_or_else(Instant::now)), if look_at.is_some() => {
+                () = sleep_until(check_at.unwrap_or_else(Instant::now)), if check_at.is_some() => {
                     let again = self.forget_deleted(&now.state, &mut marked);
-                    look_at = again.then(|| Instant::now() + FORGET_PAUSE);
+                    check_at = again.then(|| Instant::now() + FORGET_PAUSE);
                 }
             }
         };
         until.cancel();
         match ended {
             Ended::Stopped => {
-                self.seats.send_replace(Arc::default());
+                self.shards.send_replace(Arc::default());
             }
-            // Keep the seats: our state partitions count as loading.
+            // Keep the handles: our state partitions count as loading.
             Ended::TopicLost => {
                 self.loaded.send_replace(BTreeSet::new());
             }
@@ -290,11 +290,11 @@ impl Coordinators {
     }
 
     /// Releases revoked state partitions at once while there is no state topic.
-    async fn let_go(&self) -> Infallible {
+    async fn release_until_topic_exists(&self) -> Infallible {
         let mut membership = self.parts.group.membership();
         loop {
             let now = Arc::clone(&membership.borrow_and_update());
-            self.give_up(&now, &BTreeMap::new());
+            self.release_revoked(&now, &BTreeMap::new());
             if membership.changed().await.is_err() {
                 return std::future::pending().await;
             }
@@ -302,16 +302,16 @@ impl Coordinators {
     }
 
     /// Logs one line when all state partitions of this process are loaded. A line for each partition would hide errors at the start.
-    async fn tell_loaded(&self) -> Infallible {
+    async fn log_loaded(&self) -> Infallible {
         let mut membership = self.parts.group.membership();
         let mut loaded = self.loaded.subscribe();
-        let mut told = BTreeSet::new();
+        let mut reported = BTreeSet::new();
         loop {
             let now = Arc::clone(&membership.borrow_and_update());
             let complete = now.state.is_subset(&loaded.borrow_and_update());
-            if complete && now.state != told {
-                told.clone_from(&now.state);
-                info!(partitions = told.len(), "state partitions loaded");
+            if complete && now.state != reported {
+                reported.clone_from(&now.state);
+                info!(partitions = reported.len(), "state partitions loaded");
             }
             tokio::select! {
                 Ok(()) = membership.changed() => {}
@@ -322,7 +322,7 @@ impl Coordinators {
     }
 
     /// Releases revoked state partitions that have no running actor.
-    fn give_up(&self, now: &Membership, running: &BTreeMap<i32, CancellationToken>) {
+    fn release_revoked(&self, now: &Membership, running: &BTreeMap<i32, CancellationToken>) {
         let silent = now
             .revoking
             .iter()
@@ -350,11 +350,14 @@ impl Coordinators {
                 continue;
             }
             let home = route::of_mirror(mirror, self.parts.topic.partitions);
-            let places = self.model.places_of(mirror);
-            let seats = self.seats.borrow();
-            for place in &places {
-                let last = *place == home && places.len() > 1;
-                let Some(seat) = seats.get(place).filter(|_| own.contains(place) && !last) else {
+            let shard_indexes = self.model.shards_of(mirror);
+            let shards = self.shards.borrow();
+            for shard_index in &shard_indexes {
+                let last = *shard_index == home && shard_indexes.len() > 1;
+                let Some(shard) = shards
+                    .get(shard_index)
+                    .filter(|_| own.contains(shard_index) && !last)
+                else {
                     continue;
                 };
                 let mirror = Arc::clone(mirror);
@@ -363,7 +366,7 @@ impl Coordinators {
                     Box::new(|| {})
                 }));
                 // If the queue is full, the next change of the model retries.
-                let _asked = seat.jobs.try_send(job);
+                let _sent = shard.jobs.try_send(job);
             }
         }
         again
@@ -371,7 +374,7 @@ impl Coordinators {
 
     /// Starts actors for new state partitions and stops actors of revoked partitions. Restarts all actors after a gap in the membership,
     /// because another process may have coordinated their partitions.
-    fn seat(
+    fn reconcile_actors(
         &self,
         id: TopicId,
         now: &Membership,
@@ -380,9 +383,9 @@ impl Coordinators {
         stop: &CancellationToken,
     ) {
         let (own, gaps) = (&now.state, now.gaps);
-        let mut seats = BTreeMap::clone(&self.seats.borrow());
-        seats.retain(|index, _| own.contains(index));
-        let stays = |index| seats.get(index).is_some_and(|seat| seat.gaps == gaps);
+        let mut shards = BTreeMap::clone(&self.shards.borrow());
+        shards.retain(|index, _| own.contains(index));
+        let stays = |index| shards.get(index).is_some_and(|shard| shard.gaps == gaps);
         for (index, stop) in running.iter().filter(|(index, _)| !stays(index)) {
             stop.cancel();
             self.loaded.send_if_modified(|loaded| loaded.remove(index));
@@ -394,7 +397,7 @@ impl Coordinators {
             }
             let stop_actor = stop.child_token();
             let (jobs, queue) = mpsc::channel(QUEUE);
-            seats.insert(*index, Seat { jobs, gaps });
+            shards.insert(*index, ShardHandle { jobs, gaps });
             running.insert(*index, stop_actor.clone());
             let (index, actor) = (*index, self.actor(id, *index, queue, gaps));
             let loaded = self.loaded.clone();
@@ -404,7 +407,7 @@ impl Coordinators {
                 index
             });
         }
-        self.seats.send_replace(Arc::new(seats));
+        self.shards.send_replace(Arc::new(shards));
     }
 
     fn actor(&self, id: TopicId, index: i32, jobs: mpsc::Receiver<Job>, gaps: u64) -> Actor {
@@ -449,7 +452,7 @@ impl Coordinators {
     async fn prepare(&self, ids: &TopicIds) -> TopicId {
         let topic = &self.parts.topic;
         let mut failures = 0_u32;
-        let mut said: Option<String> = None;
+        let mut logged: Option<String> = None;
         let id = loop {
             let parts = &self.parts;
             let prepared = topic::prepare(
@@ -467,20 +470,20 @@ impl Coordinators {
                 }
                 Err(fault) => {
                     failures = failures.saturating_add(1);
-                    let words = chain(&fault).to_string();
-                    if said.as_ref() != Some(&words) {
-                        if fault.needs_a_person() {
-                            error!(topic = %topic.name, error = %words, "cannot use the state topic; no mirror can start or change until you correct this");
+                    let message = chain(&fault).to_string();
+                    if logged.as_ref() != Some(&message) {
+                        if fault.needs_operator() {
+                            error!(topic = %topic.name, error = %message, "cannot use the state topic; no mirror can start or change until you correct this");
                         } else {
-                            warn!(topic = %topic.name, error = %words, "cannot use the state topic yet, retrying");
+                            warn!(topic = %topic.name, error = %message, "cannot use the state topic yet, retrying");
                         }
-                        said = Some(words);
+                        logged = Some(message);
                     }
                     sleep(RETRIES.pause(failures, random())).await;
                 }
             }
         };
-        if said.is_some() {
+        if logged.is_some() {
             info!(topic = %topic.name, "the state topic is ready");
         }
         self.parts.cluster.set_topics([Arc::clone(&topic.name)]);
@@ -511,7 +514,6 @@ async fn until_ended(
 }
 
 renamed!(WriteAnswer = WriteResponse);
-
 renamed!(ReadAnswer = ReadResponse);
 
 #[cfg(test)]
@@ -562,16 +564,22 @@ mod tests {
         });
         let (mut running, mut actors) = (BTreeMap::new(), JoinSet::new());
         let stop = CancellationToken::new();
-        let mut seat = |gaps| {
+        let mut reconcile = |gaps| {
             let now = Membership {
                 state: [0].into(),
                 gaps,
                 ..Membership::default()
             };
-            coordinators.seat(TopicId::default(), &now, &mut running, &mut actors, &stop);
+            coordinators.reconcile_actors(
+                TopicId::default(),
+                &now,
+                &mut running,
+                &mut actors,
+                &stop,
+            );
             running[&0].is_cancelled()
         };
-        assert_eq!([0, 0, 1].map(&mut seat), [false, false, true]);
+        assert_eq!([0, 0, 1].map(&mut reconcile), [false, false, true]);
         assert_eq!(handle.loading(), [0], "it is ours all the while");
     }
 }

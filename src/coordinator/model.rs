@@ -100,8 +100,8 @@ impl ReadModel {
     /// The states of an earlier topic that are missing in the log of this partition. See [`Shard::restored_from`].
     pub(super) fn restored(&self, partition: i32, log: &Shard) -> Vec<StateRecord> {
         let shards = self.read();
-        let place = usize::try_from(partition).ok();
-        let followed = place.and_then(|place| shards.get(place));
+        let shard_index = usize::try_from(partition).ok();
+        let followed = shard_index.and_then(|shard_index| shards.get(shard_index));
         let remembered = followed.and_then(|followed| followed.remembered.as_ref());
         remembered.map_or_else(Vec::new, |remembered| log.restored_from(remembered))
     }
@@ -116,8 +116,9 @@ impl ReadModel {
     ) {
         {
             let mut shards = self.write();
-            let place = usize::try_from(partition).ok();
-            let Some(followed) = place.and_then(|place| shards.get_mut(place)) else {
+            let shard_index = usize::try_from(partition).ok();
+            let Some(followed) = shard_index.and_then(|shard_index| shards.get_mut(shard_index))
+            else {
                 return;
             };
             let news = !records.is_empty() || caught_up && !followed.caught_up;
@@ -160,7 +161,7 @@ impl ReadModel {
         let unread = (0..).zip(shards.iter());
         unread
             .filter(|(_, followed)| !followed.caught_up)
-            .map(|(place, _)| place)
+            .map(|(shard_index, _)| shard_index)
             .collect()
     }
 
@@ -173,15 +174,15 @@ impl ReadModel {
     /// The next offset to be read of a state partition.
     pub fn end(&self, partition: i32) -> i64 {
         let shards = self.read();
-        let place = usize::try_from(partition).ok();
-        place
-            .and_then(|place| shards.get(place))
+        let shard_index = usize::try_from(partition).ok();
+        shard_index
+            .and_then(|shard_index| shards.get(shard_index))
             .map_or(0, |followed| followed.end)
     }
 
-    fn value(&self, place: impl FnOnce(i32) -> i32, key: &StateKey) -> Option<StateValue> {
+    fn value(&self, shard_index: impl FnOnce(i32) -> i32, key: &StateKey) -> Option<StateValue> {
         let shards = self.read();
-        let index = place(i32::try_from(shards.len()).ok()?);
+        let index = shard_index(i32::try_from(shards.len()).ok()?);
         let followed = shards.get(usize::try_from(index).ok()?)?;
         followed.shown().get(key).cloned()
     }
@@ -191,8 +192,8 @@ impl ReadModel {
         key: &MirrorPartition,
         kind: fn(MirrorPartition) -> StateKey,
     ) -> Option<StateValue> {
-        let place = |count| route::of_partition(&key.mirror, &key.partition, count);
-        self.value(place, &kind(key.clone()))
+        let shard_index = |count| route::of_partition(&key.mirror, &key.partition, count);
+        self.value(shard_index, &kind(key.clone()))
     }
 
     /// The state of a partition.
@@ -274,8 +275,8 @@ impl ReadModel {
     }
 
     /// The coordinator of a state partition.
-    pub fn coordinator(&self, place: i32) -> Option<CoordinatorValue> {
-        match self.value(|_| place, &StateKey::Coordinator)? {
+    pub fn coordinator(&self, shard_index: i32) -> Option<CoordinatorValue> {
+        match self.value(|_| shard_index, &StateKey::Coordinator)? {
             StateValue::Coordinator(value) => Some(value),
             _ => None,
         }
@@ -292,21 +293,23 @@ impl ReadModel {
     }
 
     /// The state partitions with records of a mirror.
-    pub(super) fn places_of(&self, mirror: &Arc<str>) -> Vec<i32> {
+    pub(super) fn shards_of(&self, mirror: &Arc<str>) -> Vec<i32> {
         let shards = self.read();
         let with = shards.iter().enumerate().filter(|(_, followed)| {
             let mut keys = followed.shown().iter();
             keys.any(|(key, _)| key.mirror() == Some(mirror))
         });
-        with.filter_map(|(place, _)| i32::try_from(place).ok())
+        with.filter_map(|(shard_index, _)| i32::try_from(shard_index).ok())
             .collect()
     }
 
     /// All recorded topics of a mirror.
     pub fn topics(&self, of: &Arc<str>) -> BTreeMap<Arc<str>, TopicValue> {
         let shards = self.read();
-        let place = i32::try_from(shards.len()).map(|count| route::of_mirror(of, count));
-        let home = place.ok().and_then(|place| usize::try_from(place).ok());
+        let shard_index = i32::try_from(shards.len()).map(|count| route::of_mirror(of, count));
+        let home = shard_index
+            .ok()
+            .and_then(|shard_index| usize::try_from(shard_index).ok());
         let topics = home
             .and_then(|home| shards.get(home))
             .into_iter()
@@ -537,7 +540,7 @@ mod tests {
     }
 
     #[test]
-    fn what_has_not_been_read_and_how_much_is_known_can_be_told() {
+    fn the_model_reports_unread_partitions_and_its_size() {
         let model = ReadModel::default();
         assert_eq!(
             (model.unread(), model.keys(), model.is_loaded()),
@@ -605,7 +608,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_lost_topic_said_is_shown_until_its_successor_is_taken_over() {
+    fn states_of_a_lost_topic_are_shown_until_its_successor_is_taken_over() {
         let state = |state_epoch| StateRecord {
             key: StateKey::Mirror { mirror: "m".into() },
             value: Some(StateValue::Mirror(MirrorValue {

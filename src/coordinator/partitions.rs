@@ -8,7 +8,7 @@ use futures::future::join_all;
 use tracing::debug;
 
 use super::handle::{Handle, PEER_TIMEOUT, ReadResponse, Unavailable, WriteResponse};
-use super::messages::{read_answers, read_request, write_answers, write_request, writer};
+use super::messages::{read_request, read_results, write_request, write_results, writer};
 use crate::domain::error_chain::chain;
 use crate::domain::shard::{Draft, PartitionWrite};
 use crate::domain::state_topic::route;
@@ -19,33 +19,37 @@ use crate::metrics::StateWrite;
 use crate::wire::schema::Request;
 
 impl Handle {
-    /// Calls `act` for each partition at the coordinator of its state, with one request per coordinator. The answers keep the order.
+    /// Calls `act` for each partition at the coordinator of its state, with one request per coordinator. The responses keep the order.
     async fn each<A: Send + 'static, T: Clone + Send + 'static>(
         &self,
-        asked: Vec<(MirrorPartition, A)>,
+        requested: Vec<(MirrorPartition, A)>,
         act: impl Fn(&mut Draft<'_>, &MirrorPartition, &A) -> T + Clone + Send + 'static,
     ) -> Vec<Result<T, Unavailable>> {
         let count = self.model.partitions();
-        let mut by_place: BTreeMap<i32, Vec<(usize, MirrorPartition, A)>> = BTreeMap::new();
-        let total = asked.len();
-        for (at, (key, what)) in asked.into_iter().enumerate() {
-            let place = route::of_partition(&key.mirror, &key.partition, count);
-            by_place.entry(place).or_default().push((at, key, what));
+        let mut by_shard: BTreeMap<i32, Vec<(usize, MirrorPartition, A)>> = BTreeMap::new();
+        let total = requested.len();
+        for (at, (key, what)) in requested.into_iter().enumerate() {
+            let shard_index = route::of_partition(&key.mirror, &key.partition, count);
+            by_shard
+                .entry(shard_index)
+                .or_default()
+                .push((at, key, what));
         }
-        let requests = by_place.into_iter().map(|(place, asked)| {
+        let requests = by_shard.into_iter().map(|(shard_index, requested)| {
             let act = act.clone();
             async move {
-                let order: Vec<usize> = asked.iter().map(|(at, _, _)| *at).collect();
+                let order: Vec<usize> = requested.iter().map(|(at, _, _)| *at).collect();
                 let all = move |draft: &mut Draft<'_>| {
-                    let each = asked.iter();
+                    let each = requested.iter();
                     each.map(|(_, key, what)| act(draft, key, what))
                         .collect::<Vec<T>>()
                 };
-                let answers: Vec<Result<T, Unavailable>> = match self.submit(|_| place, all).await {
-                    Ok(answers) => answers.into_iter().map(Ok).collect(),
-                    Err(unavailable) => order.iter().map(|_| Err(unavailable)).collect(),
-                };
-                order.into_iter().zip(answers).collect::<Vec<_>>()
+                let results: Vec<Result<T, Unavailable>> =
+                    match self.submit(|_| shard_index, all).await {
+                        Ok(results) => results.into_iter().map(Ok).collect(),
+                        Err(unavailable) => order.iter().map(|_| Err(unavailable)).collect(),
+                    };
+                order.into_iter().zip(results).collect::<Vec<_>>()
             }
         });
         in_order(total, join_all(requests).await.into_iter().flatten())
@@ -67,19 +71,19 @@ impl Handle {
         writes: Vec<(MirrorPartition, PartitionWrite)>,
     ) -> Vec<WriteResponse> {
         let membership = self.membership.clone();
-        let answers = self.each(writes, move |draft, key, write| {
+        let results = self.each(writes, move |draft, key, write| {
             if generation.is_some_and(|theirs| theirs != membership.borrow().generation) {
                 return Err(Unavailable::OtherGeneration);
             }
             Ok(draft.write_partition(key, write))
         });
-        answers.await.into_iter().map(Result::flatten).collect()
+        results.await.into_iter().map(Result::flatten).collect()
     }
 
     /// Reads states, and offsets of the last stop, of partitions that this process coordinates.
     pub async fn read_here(&self, keys: Vec<MirrorPartition>) -> Vec<ReadResponse> {
-        let asked = keys.into_iter().map(|key| (key, ())).collect();
-        self.each(asked, |draft, key, ()| {
+        let requested = keys.into_iter().map(|key| (key, ())).collect();
+        self.each(requested, |draft, key, ()| {
             (draft.partition(key).cloned(), draft.last_mirror(key))
         })
         .await
@@ -104,24 +108,24 @@ impl Handle {
         let writer = writer(&self.incarnation, generation);
         let here = |writes| self.write_here_as(generation, writes);
         let request = |writes: &[_]| write_request(mirror, &writer, writes);
-        let answers = self
-            .dispatch(writes, |(key, _)| key, here, request, write_answers)
+        let results = self
+            .dispatch(writes, |(key, _)| key, here, request, write_results)
             .await;
-        for answer in &answers {
-            self.metrics.count_state_write(match answer {
+        for response in &results {
+            self.metrics.count_state_write(match response {
                 Ok(Ok(_)) => StateWrite::Written,
                 Ok(Err(_)) => StateWrite::Refused,
                 Err(_) => StateWrite::Unavailable,
             });
         }
-        answers
+        results
     }
 
     /// Reads states of a mirror's partitions from their coordinators.
     pub async fn read(&self, mirror: &Arc<str>, keys: Vec<MirrorPartition>) -> Vec<ReadResponse> {
         let here = |keys| self.read_here(keys);
         let request = |keys: &[_]| read_request(mirror, keys);
-        self.dispatch(keys, |key| key, here, request, read_answers)
+        self.dispatch(keys, |key| key, here, request, read_results)
             .await
     }
 
@@ -142,11 +146,11 @@ impl Handle {
         let mut remote: BTreeMap<Address, (Positions, Vec<A>)> = BTreeMap::new();
         for (at, item) in items.into_iter().enumerate() {
             let MirrorPartition { mirror, partition } = key(&item);
-            let place = route::of_partition(mirror, partition, count);
-            if self.seats.borrow().contains_key(&place) {
+            let shard_index = route::of_partition(mirror, partition, count);
+            if self.shards.borrow().contains_key(&shard_index) {
                 order.push(at);
                 local.push(item);
-            } else if let Some(address) = self.elsewhere(place) {
+            } else if let Some(address) = self.elsewhere(shard_index) {
                 let (positions, items) = remote.entry(address).or_default();
                 positions.push((at, partition.clone()));
                 items.push(item);
@@ -203,7 +207,7 @@ mod tests {
     use crate::wire::error_code::ErrorCode;
 
     #[tokio::test]
-    async fn a_write_that_nobody_can_take_is_counted_as_such() {
+    async fn a_write_without_a_coordinator_is_counted_as_unavailable() {
         let handle = Handle::of_reader(Vec::new());
         let metrics = handle.metrics.clone();
         let mirror: Arc<str> = "m".into();
@@ -212,9 +216,9 @@ mod tests {
             partition: TopicPartition::new("t", index),
         };
         let writes = [0, 1].map(|index| (key(index), PartitionWrite::default()));
-        let answers = handle.write(&mirror, writes.to_vec()).await;
-        assert_eq!(answers.len(), 2);
-        assert!(answers.iter().all(Result::is_err), "{answers:?}");
+        let results = handle.write(&mirror, writes.to_vec()).await;
+        assert_eq!(results.len(), 2);
+        assert!(results.iter().all(Result::is_err), "{results:?}");
         let text = metrics.text().unwrap();
         let counted = "truemirror_state_writes_total{outcome=\"unavailable\"} 2\n";
         assert!(text.contains(counted), "{text}");
@@ -240,7 +244,7 @@ mod tests {
             };
             let named = generation_of(&writer(&"0a1b".into(), generation));
             let written = handle.write_here_as(named, vec![(key.clone(), write)]);
-            let (mut answers, ()) = futures::join!(written, async {
+            let (mut results, ()) = futures::join!(written, async {
                 tokio::time::sleep(Duration::from_secs(1)).await;
                 if moves_on {
                     topic.rebalance();
@@ -250,7 +254,7 @@ mod tests {
                 true => ErrorCode::NONE,
                 false => ErrorCode::ILLEGAL_GENERATION,
             };
-            assert_eq!(write_result(0, answers.remove(0)).error_code, wanted);
+            assert_eq!(write_result(0, results.remove(0)).error_code, wanted);
             assert_eq!(handle.model().partition(&key).is_some(), is_written);
         }
     }

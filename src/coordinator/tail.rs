@@ -23,20 +23,20 @@ use crate::kafka::fetcher::{FetchError, FetchOutcome, Fetched, Fetcher};
 use crate::wire::error_code::ErrorCode;
 use crate::wire::records::{Records, is_abort_marker};
 
-/// Maximum bytes of one answer.
-const ANSWER_BYTES: i32 = 5 * 1024 * 1024;
-/// Maximum bytes of one partition in an answer, except for a larger first batch.
+/// Maximum bytes of one response.
+const RESPONSE_BYTES: i32 = 5 * 1024 * 1024;
+/// Maximum bytes of one partition in a response, except for a larger first batch.
 const PARTITION_BYTES: i32 = 1024 * 1024;
 /// Maximum size of a decompressed batch.
 const INFLATED_BYTES: usize = 64 * 1024 * 1024;
-/// Maximum delay of an answer without records.
+/// Maximum delay of a response without records.
 const LONG_POLL: Duration = Duration::from_millis(500);
 /// Pause after a failed fetch, or while no leader is known.
 const PAUSE: Duration = Duration::from_millis(200);
 /// The pause after a panic, since its cause is probably still there.
 pub(super) const PANIC_PAUSE: Duration = Duration::from_secs(5);
 
-type Answered = (BrokerId, Fetcher, Result<FetchOutcome, FetchError>);
+type FetchDone = (BrokerId, Fetcher, Result<FetchOutcome, FetchError>);
 
 pub(super) struct Tail {
     pub(super) cluster: Cluster,
@@ -73,18 +73,18 @@ impl Tail {
         let mut positions: BTreeMap<i32, i64> = (0..self.partitions).map(read).collect();
         let mut idle: BTreeMap<BrokerId, Fetcher> = BTreeMap::new();
         let mut busy = BTreeSet::new();
-        let mut asked: FuturesUnordered<BoxFuture<'static, Answered>> = FuturesUnordered::new();
+        let mut pending: FuturesUnordered<BoxFuture<'static, FetchDone>> = FuturesUnordered::new();
         let mut leaders = self.cluster.watch();
         loop {
             for (broker, wanted) in self.wanted(&positions) {
                 if busy.insert(broker) {
                     let fetcher = idle.remove(&broker).unwrap_or_default();
-                    asked.push(self.ask(broker, fetcher, wanted));
+                    pending.push(self.fetch(broker, fetcher, wanted));
                 }
             }
             tokio::select! {
                 () = stop.cancelled() => return,
-                Some((broker, fetcher, outcome)) = asked.next(), if !asked.is_empty() => {
+                Some((broker, fetcher, outcome)) = pending.next(), if !pending.is_empty() => {
                     busy.remove(&broker);
                     idle.insert(broker, fetcher);
                     match outcome {
@@ -100,7 +100,7 @@ impl Tail {
                     }
                 }
                 Ok(()) = leaders.changed() => {}
-                () = sleep(PAUSE), if asked.is_empty() => self.cluster.request_refresh(),
+                () = sleep(PAUSE), if pending.is_empty() => self.cluster.request_refresh(),
             }
         }
     }
@@ -130,22 +130,22 @@ impl Tail {
         wanted
     }
 
-    fn ask(
+    fn fetch(
         &self,
         broker: BrokerId,
         fetcher: Fetcher,
         wanted: Vec<Wanted>,
-    ) -> BoxFuture<'static, Answered> {
+    ) -> BoxFuture<'static, FetchDone> {
         let limits = FetchLimits {
             max_wait_ms: i32::try_from(LONG_POLL.as_millis()).unwrap_or(i32::MAX),
             min_bytes: 1,
-            max_bytes: ANSWER_BYTES,
+            max_bytes: RESPONSE_BYTES,
             read_committed: true,
         };
         let cluster = self.cluster.clone();
         let timeout = self.request_timeout.saturating_add(LONG_POLL);
         async move {
-            let asked = fetcher.fetch(
+            let pending = fetcher.fetch(
                 cluster.clone(),
                 broker,
                 Lane::StateTail,
@@ -153,7 +153,7 @@ impl Tail {
                 limits,
                 timeout,
             );
-            let (fetcher, mut outcome) = asked.await;
+            let (fetcher, mut outcome) = pending.await;
             let mut failed = outcome.is_err();
             for fetched in outcome.iter_mut().flat_map(|all| &mut all.partitions) {
                 failed |= !fetched.error_code.is_none();

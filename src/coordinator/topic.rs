@@ -16,7 +16,7 @@ use crate::kafka::connection::RequestError;
 use crate::wire::error_code::ErrorCode;
 
 /// Pause before the second look at a missing topic. A broker that has just started knows all topics by then.
-const LOOK_PAUSE: Duration = Duration::from_secs(1);
+const CHECK_PAUSE: Duration = Duration::from_secs(1);
 
 /// The settings of the state topic.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -64,7 +64,7 @@ impl TopicIds {
     }
 }
 
-/// Returns when the topic is certainly gone: two metadata answers in a row, with a pause between them, must show it. So a starting
+/// Returns when the topic is certainly gone: two metadata responses in a row, with a pause between them, must show it. So a starting
 /// broker, an election or an unreachable cluster does not count.
 pub(super) async fn until_lost(cluster: &Cluster, name: &Arc<str>, ids: &TopicIds) {
     let mut news = cluster.watch();
@@ -81,8 +81,8 @@ pub(super) async fn until_lost(cluster: &Cluster, name: &Arc<str>, ids: &TopicId
             continue;
         }
         let look = async || {
-            let answer = cluster.refresh(Topics::Named(vec![Arc::clone(name)])).await;
-            answer.is_ok_and(|found| {
+            let response = cluster.refresh(Topics::Named(vec![Arc::clone(name)])).await;
+            response.is_ok_and(|found| {
                 found
                     .topics
                     .get(name)
@@ -90,7 +90,7 @@ pub(super) async fn until_lost(cluster: &Cluster, name: &Arc<str>, ids: &TopicId
             })
         };
         let lost = look().await;
-        sleep(LOOK_PAUSE).await;
+        sleep(CHECK_PAUSE).await;
         if lost && look().await {
             return;
         }
@@ -150,7 +150,7 @@ pub enum StateTopicError {
 
 impl StateTopicError {
     /// True if only an operator can remove the cause.
-    pub(super) fn needs_a_person(&self) -> bool {
+    pub(super) fn needs_operator(&self) -> bool {
         matches!(self, Self::Partitions { .. } | Self::Config { .. })
     }
 }
@@ -230,7 +230,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_an_answer_that_says_so_means_that_the_topic_is_gone() {
+    fn only_an_explicit_response_means_that_the_topic_is_gone() {
         let (past, current, later) = (TopicId([1; 16]), TopicId([2; 16]), TopicId([3; 16]));
         let zero = TopicId::default();
         let mut ids = TopicIds::default();

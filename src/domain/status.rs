@@ -106,7 +106,7 @@ pub struct ClusterStatus {
     pub cluster_id: Option<String>,
     /// True while the cluster answers.
     pub reachable: bool,
-    /// Seconds since the cluster last answered; absent before the first answer.
+    /// Seconds since the cluster last answered; absent before the first response.
     pub last_contact_seconds: Option<f64>,
     /// The last error, until the cluster answers again.
     pub last_error: Option<String>,

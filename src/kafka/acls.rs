@@ -76,10 +76,10 @@ async fn describe(
     request: &DescribeAclsRequest,
     timeout: Duration,
 ) -> Result<BTreeSet<AclRule>, AdminError> {
-    let answer = connection.call(request, timeout).await?;
-    let message = answer.error_message.as_ref();
-    granted("DescribeAcls", SUBJECT, answer.error_code, message)?;
-    Ok(answer.resources.into_iter().flat_map(rules).collect())
+    let response = connection.call(request, timeout).await?;
+    let message = response.error_message.as_ref();
+    granted("DescribeAcls", SUBJECT, response.error_code, message)?;
+    Ok(response.resources.into_iter().flat_map(rules).collect())
 }
 
 fn rules(resource: DescribeAclsResource) -> impl Iterator<Item = AclRule> {
@@ -104,7 +104,7 @@ fn rules(resource: DescribeAclsResource) -> impl Iterator<Item = AclRule> {
 /// Creates rules. Returns a result for each, in the order of `rules`. A rule that exists already counts as created.
 ///
 /// # Errors
-/// If there is no usable answer to the request. Rules may have been created.
+/// If there is no usable response to the request. Rules may have been created.
 pub async fn create_acls(
     connection: &Connection,
     rules: &[AclRule],
@@ -121,11 +121,11 @@ pub async fn create_acls(
             .with_permission_type(rule.permission.number())
     });
     let request = CreateAclsRequest::default().with_creations(creations.collect());
-    let answer = connection.call(&request, timeout).await?;
-    if answer.results.len() != rules.len() {
+    let response = connection.call(&request, timeout).await?;
+    if response.results.len() != rules.len() {
         return Err(left_out("CreateAcls", SUBJECT));
     }
-    let results = answer.results.into_iter();
+    let results = response.results.into_iter();
     Ok(results
         .map(|result| outcome(result.error_code, result.error_message.as_ref()))
         .collect())
@@ -134,7 +134,7 @@ pub async fn create_acls(
 /// Deletes exactly these rules. Returns a result for each, in the order of `rules`. A rule that does not exist counts as deleted.
 ///
 /// # Errors
-/// If there is no usable answer to the request. Rules may have been deleted. SECURITY_DISABLED from a cluster without an
+/// If there is no usable response to the request. Rules may have been deleted. SECURITY_DISABLED from a cluster without an
 /// authorizer.
 pub async fn delete_acls(
     connection: &Connection,
@@ -152,18 +152,18 @@ pub async fn delete_acls(
             .with_permission_type(rule.permission.number())
     });
     let request = DeleteAclsRequest::default().with_filters(filters.collect());
-    let answer = connection.call(&request, timeout).await?;
-    if answer.filter_results.len() != rules.len() {
+    let response = connection.call(&request, timeout).await?;
+    if response.filter_results.len() != rules.len() {
         return Err(left_out("DeleteAcls", SUBJECT));
     }
-    // The answer has no error code for the whole request: each filter has the code instead.
-    if let Some(first) = answer.filter_results.first()
+    // The response has no error code for the whole request: each filter has the code instead.
+    if let Some(first) = response.filter_results.first()
         && first.error_code == ErrorCode::SECURITY_DISABLED.0
     {
         let message = first.error_message.as_ref();
         granted("DeleteAcls", SUBJECT, first.error_code, message)?;
     }
-    let results = answer.filter_results.into_iter().map(|result| {
+    let results = response.filter_results.into_iter().map(|result| {
         outcome(result.error_code, result.error_message.as_ref())?;
         let mut matching = result.matching_acls.into_iter();
         matching.try_for_each(|acl| outcome(acl.error_code, acl.error_message.as_ref()))
@@ -172,7 +172,7 @@ pub async fn delete_acls(
 }
 
 /// True if the broker at the other end lets us describe this group. Every broker can answer this, not only the group's coordinator.
-/// A rule that the broker shows ([`describe_acls_like`]) is in force for this answer too.
+/// A rule that the broker shows ([`describe_acls_like`]) is in force for this response too.
 ///
 /// # Errors
 /// See [`AdminError`]. Other errors do not tell whether we may describe the group.
@@ -226,7 +226,7 @@ mod tests {
     use kafka_protocol::messages::describe_acls_response::AclDescription;
 
     #[test]
-    fn what_is_not_known_is_left_out() {
+    fn rules_with_unknown_numbers_are_left_out() {
         let acl = AclDescription::default()
             .with_principal("User:u".into())
             .with_host("*".into())

@@ -24,7 +24,7 @@ use kafka_protocol::protocol::StrBytes;
 use uuid::Uuid;
 
 use super::connection::{Connection, RequestError};
-use super::offsets::{broker_timeout_ms, broker_words};
+use super::offsets::{broker_message, broker_timeout_ms};
 use crate::domain::topics::configs::acts_otherwise;
 use crate::domain::topics::desired::{SourceConfigs, Values, Wanted};
 use crate::domain::types::TopicId;
@@ -38,7 +38,7 @@ const BROKER: i8 = 4;
 
 /// The refusal of a broker.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{code}{}", broker_words(message.as_deref()))]
+#[error("{code}{}", broker_message(message.as_deref()))]
 pub struct Refusal {
     /// The error code.
     pub code: ErrorCode,
@@ -76,7 +76,7 @@ pub enum AdminError {
         #[source]
         refusal: Refusal,
     },
-    /// The answer does not contain the topic or group that was asked for.
+    /// The response does not contain the topic or group that was requested.
     #[error("the answer to {api} does not contain {subject}")]
     LeftOut {
         /// The name of the request.
@@ -96,7 +96,7 @@ impl AdminError {
     }
 }
 
-/// Reads the error code and the message of an answer.
+/// Reads the error code and the message of a response.
 pub(super) fn outcome(code: i16, message: Option<&StrBytes>) -> Result<(), Refusal> {
     let message = message.map(|message| message.as_str().into());
     let outcome = ErrorCode(code).ok();
@@ -243,11 +243,11 @@ pub(super) async fn describe(
     Ok(results.collect())
 }
 
-/// Reads all config values in force for the topics, as the broker at the other end knows them. Leaves out topics that the answer
+/// Reads all config values in force for the topics, as the broker at the other end knows them. Leaves out topics that the response
 /// does not contain.
 ///
 /// # Errors
-/// If the request as a whole has no answer.
+/// If the request as a whole has no response.
 pub async fn describe_configs(
     connection: &Connection,
     topics: &[Arc<str>],
@@ -256,10 +256,10 @@ pub async fn describe_configs(
     describe(connection, TOPIC, topics, None, timeout).await
 }
 
-/// Like `describe_configs`, for these keys only. The answer is small.
+/// Like `describe_configs`, for these keys only. The response is small.
 ///
 /// # Errors
-/// If the request as a whole has no answer.
+/// If the request as a whole has no response.
 pub async fn describe_some_configs(
     connection: &Connection,
     topics: &[Arc<str>],
@@ -287,10 +287,10 @@ pub async fn describe_broker_configs(
 }
 
 /// Sets the named config values, `None` for the broker's default, and changes no others. The broker changes each topic as a whole
-/// or not at all. Leaves out topics that the answer does not contain.
+/// or not at all. Leaves out topics that the response does not contain.
 ///
 /// # Errors
-/// If the request as a whole has no answer.
+/// If the request as a whole has no response.
 pub async fn alter_topic_configs<'t>(
     connection: &Connection,
     topics: impl IntoIterator<Item = (&'t Arc<str>, &'t [Wanted])>,
@@ -323,11 +323,11 @@ pub(super) async fn alter_configs<'r>(
         .with_resources(resources.collect())
         .with_validate_only(validate_only);
     let response = connection.call(&request, timeout).await?;
-    let answers = response.responses.into_iter().map(|answer| {
-        let outcome = outcome(answer.error_code, answer.error_message.as_ref());
-        (answer.resource_name.as_str().into(), outcome)
+    let results = response.responses.into_iter().map(|result| {
+        let outcome = outcome(result.error_code, result.error_message.as_ref());
+        (result.resource_name.as_str().into(), outcome)
     });
-    Ok(answers.collect())
+    Ok(results.collect())
 }
 
 /// Like `alter_topic_configs`, for one topic.
@@ -343,7 +343,7 @@ pub async fn incremental_alter_configs(
     alter_one(connection, topic, changes, false, timeout).await
 }
 
-/// Asks whether the broker would make these changes. Changes nothing.
+/// Checks whether the broker would make these changes. Changes nothing.
 pub(crate) async fn validate_topic_configs(
     connection: &Connection,
     topic: &Arc<str>,
@@ -361,7 +361,7 @@ async fn alter_one(
     timeout: Duration,
 ) -> Result<(), AdminError> {
     const API: &str = "IncrementalAlterConfigs";
-    let mut answers = alter_configs(
+    let mut results = alter_configs(
         connection,
         TOPIC,
         [(topic, changes)],
@@ -369,8 +369,8 @@ async fn alter_one(
         timeout,
     )
     .await?;
-    let answer = answers.remove(topic).ok_or_else(|| left_out(API, topic))?;
-    answer.map_err(|refusal| refused(API, topic, refusal))
+    let response = results.remove(topic).ok_or_else(|| left_out(API, topic))?;
+    response.map_err(|refusal| refused(API, topic, refusal))
 }
 
 /// A topic to be created.
@@ -410,7 +410,7 @@ pub struct Creatable {
     pub configs: Values,
 }
 
-/// Asks whether the broker would create a topic, and with which configs. Creates nothing.
+/// Checks whether the broker would create a topic, and with which configs. Creates nothing.
 ///
 /// # Errors
 /// See [`AdminError`]; `TOPIC_ALREADY_EXISTS` if the topic exists.
@@ -450,13 +450,13 @@ async fn create(
         .with_timeout_ms(broker_timeout_ms(timeout))
         .with_validate_only(validate_only);
     let response = connection.call(&request, timeout).await?;
-    let mut answers = response.topics.into_iter();
-    let answer = answers
-        .find(|answer| answer.name.as_str() == &*topic.name)
+    let mut results = response.topics.into_iter();
+    let result = results
+        .find(|result| result.name.as_str() == &*topic.name)
         .ok_or_else(|| left_out(API, &topic.name))?;
-    let message = answer.error_message.as_ref();
-    granted(API, &topic.name, answer.error_code, message)?;
-    Ok(answer)
+    let message = result.error_message.as_ref();
+    granted(API, &topic.name, result.error_code, message)?;
+    Ok(result)
 }
 
 /// Adds partitions to a topic, up to `count`.
@@ -475,12 +475,12 @@ pub async fn create_partitions(
         .with_topics(vec![more.with_count(count).with_assignments(None)])
         .with_timeout_ms(broker_timeout_ms(timeout));
     let response = connection.call(&request, timeout).await?;
-    let mut answers = response.results.into_iter();
-    let answer = answers
-        .find(|answer| answer.name.as_str() == topic)
+    let mut results = response.results.into_iter();
+    let result = results
+        .find(|result| result.name.as_str() == topic)
         .ok_or_else(|| left_out(API, topic))?;
-    let message = answer.error_message.as_ref();
-    granted(API, topic, answer.error_code, message)
+    let message = result.error_message.as_ref();
+    granted(API, topic, result.error_code, message)
 }
 
 /// Deletes the topic with this id. `topic` is its name for errors. A newer topic of the same name stays.
@@ -500,12 +500,12 @@ pub async fn delete_topic(
         .with_topics(vec![gone.with_topic_id(topic_id)])
         .with_timeout_ms(broker_timeout_ms(timeout));
     let response = connection.call(&request, timeout).await?;
-    let mut answers = response.responses.into_iter();
-    let answer = answers
-        .find(|answer| answer.topic_id == topic_id)
+    let mut results = response.responses.into_iter();
+    let result = results
+        .find(|result| result.topic_id == topic_id)
         .ok_or_else(|| left_out(API, topic))?;
-    let message = answer.error_message.as_ref();
-    granted(API, topic, answer.error_code, message)
+    let message = result.error_message.as_ref();
+    granted(API, topic, result.error_code, message)
 }
 
 /// Reads the cluster's id, its brokers and our rights on the cluster (a bit for each `AclOperation`).
@@ -540,19 +540,19 @@ pub async fn describe_group(
     timeout: Duration,
 ) -> Result<DescribedGroup, AdminError> {
     const API: &str = "DescribeGroups";
-    let answers = describe_groups(connection, std::slice::from_ref(group_id), timeout).await?;
-    let mut answers = answers.into_iter();
-    let answer = answers
-        .find(|answer| answer.group_id.as_str() == &**group_id)
+    let results = describe_groups(connection, std::slice::from_ref(group_id), timeout).await?;
+    let mut results = results.into_iter();
+    let response = results
+        .find(|response| response.group_id.as_str() == &**group_id)
         .ok_or_else(|| left_out(API, group_id))?;
-    granted(API, group_id, answer.error_code, None)?;
-    Ok(answer)
+    granted(API, group_id, response.error_code, None)?;
+    Ok(response)
 }
 
-/// Like `describe_group`, for several groups. Each group in the answer has its own error code.
+/// Like `describe_group`, for several groups. Each group in the response has its own error code.
 ///
 /// # Errors
-/// If the request as a whole has no answer.
+/// If the request as a whole has no response.
 pub async fn describe_groups(
     connection: &Connection,
     group_ids: &[Arc<str>],

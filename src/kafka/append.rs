@@ -28,14 +28,14 @@ use crate::wire::error_code::ErrorCode;
 use crate::wire::records::Record;
 use crate::wire::schema::RecordSlices;
 
-/// The longest wait for a leader before the next look.
+/// The longest wait for a leader before the next check.
 const LEADER_PAUSE: Duration = Duration::from_millis(200);
 
 /// Since Kafka 4.0 brokers refuse timestamps that are more than an hour ahead of their clocks. After each refusal the next of these hours is
 /// taken off the host's time. After the last, records have no timestamp: brokers always accept that, but soon forget the producer.
 const HOURS_BACK: [i64; 6] = [0, 1, 2, 4, 8, 16];
 
-/// Says what an answer to Produce means for the batch. A few codes refuse the batch. All other codes are transient, unknown ones
+/// Says what a response to Produce means for the batch. A few codes refuse the batch. All other codes are transient, unknown ones
 /// too, because to append again is safe and to skip a batch is not.
 pub fn classify(response: &PartitionProduceResponse) -> Response {
     match response.error_code {
@@ -159,7 +159,7 @@ impl LogAppender {
     }
 
     /// Runs the machine until the caller is needed. Waits while the partition has no leader. Cancel safe: an interrupted question
-    /// is asked again.
+    /// is requested again.
     pub async fn settle(&mut self) -> Standing {
         loop {
             let next = match &self.next {
@@ -251,20 +251,20 @@ impl LogAppender {
         for (offset, record) in (0..).zip(&mut records) {
             record.offset = offset;
         }
-        let answer = loop {
-            let answer = match encode_batch(&records, 0, &options) {
+        let response = loop {
+            let response = match encode_batch(&records, 0, &options) {
                 Ok(batch) => self.produce(batch).await,
                 Err(error) => return Appended::Impossible(error),
             };
             let may_step_back = is_stamped && self.refused_times < HOURS_BACK.len();
-            if !may_step_back || answer != Response::Refused(ErrorCode::INVALID_TIMESTAMP.0) {
-                break answer;
+            if !may_step_back || response != Response::Refused(ErrorCode::INVALID_TIMESTAMP.0) {
+                break response;
             }
             // The broker has not appended the batch, so its sequence is still the next one.
             self.refused_times = self.refused_times.saturating_add(1);
             self.stamp(&mut records);
         };
-        self.next = self.machine.answered(cursor, answer);
+        self.next = self.machine.answered(cursor, response);
         match &self.next {
             Effect::Acknowledged { .. } => Appended::Yes {
                 base_offset: cursor,
@@ -308,12 +308,12 @@ impl LogAppender {
                     .responses
                     .into_iter()
                     .flat_map(|topic| topic.partition_responses);
-                let answer = partitions.next();
-                let answer = answer.map_or(Response::Lost, |response| classify(&response));
-                if !matches!(answer, Response::Appended { .. }) {
+                let result = partitions.next();
+                let result = result.map_or(Response::Lost, |response| classify(&response));
+                if !matches!(result, Response::Appended { .. }) {
                     self.cluster.request_refresh();
                 }
-                answer
+                result
             }
             Err(error) => {
                 debug!(partition = %self.partition, error = %chain(&error), "append was not answered");
@@ -370,8 +370,8 @@ impl LogAppender {
     async fn read_producer(&self) -> Option<Option<ProducerEntry>> {
         let (_, connection) = self.leader().await?;
         let parts = [self.partition.clone()];
-        let answer = describe_producers(&connection, &parts, self.request_timeout).await;
-        let producers = answer.ok()?.into_iter().next()?.1.ok()?;
+        let response = describe_producers(&connection, &parts, self.request_timeout).await;
+        let producers = response.ok()?.into_iter().next()?.1.ok()?;
         Some(entry_of(&producers, self.machine.producer_id()))
     }
 }

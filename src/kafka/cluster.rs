@@ -158,14 +158,14 @@ pub enum ClusterError {
         #[source]
         source: RequestError,
     },
-    /// A broker of another cluster answers at an address of this one. Its answer was not used.
+    /// A broker of another cluster answers at an address of this one. Its response was not used.
     #[error("{address} belongs to cluster {found}, but the {side} cluster is {expected}")]
     AnotherCluster {
         /// The role of the cluster.
         side: Side,
-        /// The cluster id of the first answer.
+        /// The cluster id of the first response.
         expected: Arc<str>,
-        /// The cluster id of this answer; "none" if it has none.
+        /// The cluster id of this response; "none" if it has none.
         found: Arc<str>,
         /// The address of the broker that answered.
         address: Arc<str>,
@@ -268,7 +268,7 @@ impl Cluster {
         self.inner.options.side
     }
 
-    /// The id that the cluster gave in its first answer.
+    /// The id that the cluster gave in its first response.
     pub fn cluster_id(&self) -> Option<Arc<str>> {
         self.inner.cluster_id.get().cloned()
     }
@@ -314,7 +314,7 @@ impl Cluster {
         any.map_err(|source| ClusterError::Connect { side, source })
     }
 
-    /// Asks a broker for metadata now, and passes the answer on to [`Cluster::watch`].
+    /// Asks a broker for metadata now, and passes the response on to [`Cluster::watch`].
     ///
     /// # Errors
     /// See [`ClusterError`].
@@ -444,12 +444,12 @@ impl Inner {
                 .any(Lane::Control)
                 .await
                 .map_err(|source| ClusterError::Connect { side, source })?;
-            let answer = connection
+            let response = connection
                 .call(&request, self.options.request_timeout)
                 .await;
-            match answer {
-                Ok(answer) => {
-                    let metadata = Metadata::from_response(answer);
+            match response {
+                Ok(response) => {
+                    let metadata = Metadata::from_response(response);
                     self.check_cluster_id(&metadata, &connection)?;
                     self.absorb(&metadata, everything);
                     return Ok(Arc::new(metadata));

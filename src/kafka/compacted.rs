@@ -141,7 +141,7 @@ mod tests {
     }
 
     #[test]
-    fn what_an_expired_deletion_removed_is_not_missed() {
+    fn records_behind_an_expired_tombstone_are_not_missed() {
         let mut missing = Missing::default();
         for side in [Side::Source, Side::Destination] {
             missing.lacks(side, &record(5, Some("a"), Some("1")));
@@ -155,7 +155,7 @@ mod tests {
     }
 
     #[test]
-    fn too_many_keys_are_said_and_not_remembered() {
+    fn too_many_keys_are_reported_and_not_remembered() {
         let mut missing = Missing::with_limit(2);
         for (offset, key) in [(1, "a"), (2, "a"), (3, "b")] {
             missing.lacks(Side::Destination, &record(offset, Some(key), Some("1")));

@@ -3,7 +3,7 @@
 //! the requests on it. Must not reconnect, retry or know what the requests mean.
 //!
 //! One task for each connection reads, writes and watches the deadlines. A call puts a whole frame into a bounded queue and waits
-//! for the answer. If the caller gives up, the frame is still sent whole, and its answer is dropped.
+//! for the response. If the caller gives up, the frame is still sent whole, and its response is dropped.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt;
@@ -21,7 +21,7 @@ use tokio_util::task::TaskTracker;
 use tracing::debug;
 
 pub use super::driver::Throttling;
-use super::driver::{Held, Life, Shared, State, Waiter, run};
+use super::driver::{Health, Held, Shared, State, Waiter, run};
 pub use super::errors::{LostReason, RequestError, UnsupportedVersion};
 use crate::wire::api::api_versions::{ApiVersionsRequest, ApiVersionsResponse};
 use crate::wire::api::fetch::{FetchRequest, LAST_BY_NAME, LAST_FOR_CONSUMERS};
@@ -40,7 +40,7 @@ pub struct ConnectionOptions {
     pub max_frame_bytes: usize,
     /// The most memory that is reserved for a response before its bytes arrive, unless the caller names another size.
     pub expected_bytes: usize,
-    /// The most requests that may wait for answers at the same time. One more is refused with [`RequestError::QueueFull`].
+    /// The most requests that may wait for responses at the same time. One more is refused with [`RequestError::QueueFull`].
     pub max_in_flight: usize,
 }
 
@@ -60,19 +60,19 @@ impl Default for ConnectionOptions {
 /// Room in the queue for the requests of a login, which never has so many at the same time.
 const LOGIN_FRAMES: usize = 4;
 
-/// The largest answer to a request of a login. The other side may not be a broker. The longest of these answers, the one to
+/// The largest response to a request of a login. The other side may not be a broker. The longest of these responses, the one to
 /// ApiVersions, has a few kilobytes.
 const LOGIN_FRAME_BYTES: usize = 256 * 1024;
 
-/// The answer to a queued request, as a future. Dropping it does not take the request back.
+/// The response to a queued request, as a future. Dropping it does not take the request back.
 #[must_use = "the answer says whether the request succeeded"]
 pub struct Pending<R: Request> {
-    answer: Answer<R>,
-    /// Keeps the connection open until the answer arrives.
+    outcome: Outcome<R>,
+    /// Keeps the connection open until the response arrives.
     _connection: Arc<Handle>,
 }
 
-enum Answer<R: Request> {
+enum Outcome<R: Request> {
     Waits(
         &'static str,
         oneshot::Receiver<Result<R::Response, RequestError>>,
@@ -96,14 +96,14 @@ impl<R: Request> Future for Pending<R> {
             api,
             reason: Arc::new(LostReason::Stopped),
         };
-        match &mut self.answer {
-            Answer::Waits(api, receiver) => {
+        match &mut self.outcome {
+            Outcome::Waits(api, receiver) => {
                 let api = *api;
                 Pin::new(receiver)
                     .poll(cx)
-                    .map(|answer| answer.unwrap_or_else(|_| Err(stopped(api))))
+                    .map(|outcome| outcome.unwrap_or_else(|_| Err(stopped(api))))
             }
-            Answer::Failed(error) => {
+            Outcome::Failed(error) => {
                 Poll::Ready(Err(error.take().unwrap_or_else(|| stopped(R::NAME))))
             }
         }
@@ -153,12 +153,12 @@ impl Connection {
     where
         S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
     {
-        // The queue has room for every request that may wait for an answer, and for those of a login. So it is never full before
+        // The queue has room for every request that may wait for a response, and for those of a login. So it is never full before
         // that limit is reached.
         let (frames, queue) = mpsc::channel(options.max_in_flight.saturating_add(LOGIN_FRAMES));
         let shared = Arc::new(Shared {
             state: Mutex::new(State {
-                life: Life::Open,
+                health: Health::Open,
                 waiters: VecDeque::new(),
                 held: None,
                 next_correlation_id: 0,
@@ -177,12 +177,12 @@ impl Connection {
             options,
             peer,
         });
-        let asked_at = Instant::now();
+        let sent_at = Instant::now();
         let versions = negotiate(&handle, timeout).await?;
         Ok(Self {
             handle,
             versions: Arc::new(versions),
-            round_trip: asked_at.elapsed(),
+            round_trip: sent_at.elapsed(),
         })
     }
 
@@ -217,7 +217,7 @@ impl Connection {
         self.enqueue_expecting(request, timeout, self.handle.options.expected_bytes)
     }
 
-    /// Like `enqueue`, for a request with a large answer. Reserves up to `expected_bytes` when the answer begins, and more only as
+    /// Like `enqueue`, for a request with a large response. Reserves up to `expected_bytes` when the response begins, and more only as
     /// it arrives.
     pub fn enqueue_expecting<R: Request>(
         &self,
@@ -254,7 +254,7 @@ impl Connection {
         timeout: Duration,
         expected_bytes: usize,
     ) -> Pending<R> {
-        let answer = match self.version_of::<R>().map(|version| version.min(highest)) {
+        let outcome = match self.version_of::<R>().map(|version| version.min(highest)) {
             Ok(version) => self.handle.enqueue(
                 turn,
                 request,
@@ -263,15 +263,15 @@ impl Connection {
                 expected_bytes,
                 decode_response::<R>,
             ),
-            Err(unsupported) => Answer::Failed(Some(unsupported.into())),
+            Err(unsupported) => Outcome::Failed(Some(unsupported.into())),
         };
         Pending {
-            answer,
+            outcome,
             _connection: Arc::clone(&self.handle),
         }
     }
 
-    /// Sends a request of a login and waits for its answer. [`Self::hold`] does not hold it back.
+    /// Sends a request of a login and waits for its response. [`Self::hold`] does not hold it back.
     pub(super) async fn call_for_login<R: Request>(
         &self,
         request: &R,
@@ -285,7 +285,7 @@ impl Connection {
     /// Holds back all requests except those of a login, until the returned guard is dropped. Then they are sent.
     pub(super) fn hold(&self) -> HoldGuard {
         let mut state = self.handle.shared.state();
-        if let Life::Open = state.life {
+        if let Health::Open = state.health {
             state.held.get_or_insert_default();
         }
         HoldGuard(self.clone())
@@ -315,14 +315,14 @@ impl Connection {
     ) -> Pending<ProduceRequest> {
         if frame.acks == 0 {
             return Pending {
-                answer: Answer::Failed(Some(RequestError::NoAnswerAsked)),
+                outcome: Outcome::Failed(Some(RequestError::NoAnswerAsked)),
                 _connection: Arc::clone(&self.handle),
             };
         }
         self.enqueue(frame, timeout)
     }
 
-    /// Queues `request` and waits for its answer.
+    /// Queues `request` and waits for its response.
     ///
     /// # Errors
     /// See [`RequestError`]; [`RequestError::outcome_unknown`] tells whether the broker may have done the request.
@@ -336,14 +336,14 @@ impl Connection {
 
     /// True until the connection is poisoned.
     pub fn is_usable(&self) -> bool {
-        matches!(self.handle.shared.state().life, Life::Open)
+        matches!(self.handle.shared.state().health, Health::Open)
     }
 
     /// Why the connection is poisoned; `None` if it is usable.
     pub fn lost_reason(&self) -> Option<Arc<LostReason>> {
-        match &self.handle.shared.state().life {
-            Life::Open => None,
-            Life::Poisoned(reason) => Some(Arc::clone(reason)),
+        match &self.handle.shared.state().health {
+            Health::Open => None,
+            Health::Poisoned(reason) => Some(Arc::clone(reason)),
         }
     }
 
@@ -353,7 +353,7 @@ impl Connection {
         self.handle.shared.close.notify_one();
     }
 
-    /// The number of requests that wait for answers.
+    /// The number of requests that wait for responses.
     pub fn in_flight(&self) -> usize {
         self.handle.shared.state().waiters.len()
     }
@@ -451,9 +451,9 @@ impl Handle {
         timeout: Duration,
         expected_bytes: usize,
         decode: fn(i16, &mut Reader) -> Result<R::Response, DecodeError>,
-    ) -> Answer<R> {
+    ) -> Outcome<R> {
         let api = R::NAME;
-        let failed = |error| Answer::Failed(Some(error));
+        let failed = |error| Outcome::Failed(Some(error));
         let encoded = RequestFrame::encode(request, version, &self.options.client_id);
         let frame = match encoded {
             Ok(frame) => frame,
@@ -461,22 +461,22 @@ impl Handle {
         };
         let (sender, receiver) = oneshot::channel();
         let complete = Box::new(
-            move |shared: &Shared, answer: Result<Bytes, RequestError>| {
-                let answer = answer.and_then(|body| {
+            move |shared: &Shared, outcome: Result<Bytes, RequestError>| {
+                let outcome = outcome.and_then(|body| {
                     decode(version, &mut Reader::new(body)).map_err(|source| RequestError::Decode {
                         api,
                         version,
                         source,
                     })
                 });
-                shared.throttle(answer.as_ref().map_or(0, Message::throttle_time_ms));
-                // If the caller has given up, the answer is dropped.
-                drop(sender.send(answer));
+                shared.throttle(outcome.as_ref().map_or(0, Message::throttle_time_ms));
+                // If the caller has given up, the response is dropped.
+                drop(sender.send(outcome));
             },
         );
 
         let mut state = self.shared.state();
-        if let Life::Poisoned(reason) = &state.life {
+        if let Health::Poisoned(reason) = &state.health {
             let reason = Arc::clone(reason);
             return failed(RequestError::NotSent { api, reason });
         }
@@ -504,7 +504,7 @@ impl Handle {
             expected_bytes,
             max_frame_bytes: match turn {
                 Turn::Usual => self.options.max_frame_bytes,
-                // The answers of a login are short, and the other side may not be a broker.
+                // The responses of a login are short, and the other side may not be a broker.
                 Turn::Login => self.options.max_frame_bytes.min(LOGIN_FRAME_BYTES),
             },
             complete,
@@ -513,7 +513,7 @@ impl Handle {
             && let Some(held) = &mut state.held
         {
             held.push_back(Held { frame, waiter });
-            return Answer::Waits(api, receiver);
+            return Outcome::Waits(api, receiver);
         }
         if self.frames.try_send(frame).is_err() {
             return failed(full);
@@ -527,7 +527,7 @@ impl Handle {
         if earliest {
             self.shared.deadlines_changed.notify_one();
         }
-        Answer::Waits(api, receiver)
+        Outcome::Waits(api, receiver)
     }
 }
 
@@ -538,7 +538,7 @@ fn versions_request() -> ApiVersionsRequest {
     }
 }
 
-/// Asks for the broker's versions. A broker that does not support our version of ApiVersions answers in version 0 with
+/// Requests the broker's versions. A broker that does not support our version of ApiVersions answers in version 0 with
 /// UNSUPPORTED_VERSION (35), usually with its range (KIP-511). Then the request is sent again in a version that the broker
 /// supports.
 async fn negotiate(handle: &Handle, timeout: Duration) -> Result<Versions, RequestError> {
@@ -550,7 +550,7 @@ async fn negotiate(handle: &Handle, timeout: Duration) -> Result<Versions, Reque
     let mut version = max;
     loop {
         let expected_bytes = handle.options.expected_bytes;
-        let answer = handle.enqueue(
+        let outcome = handle.enqueue(
             Turn::Login,
             &request,
             version,
@@ -558,27 +558,27 @@ async fn negotiate(handle: &Handle, timeout: Duration) -> Result<Versions, Reque
             expected_bytes,
             read_versions,
         );
-        let answer = match answer {
-            Answer::Waits(api, receiver) => receiver.await.unwrap_or_else(|_| {
+        let outcome = match outcome {
+            Outcome::Waits(api, receiver) => receiver.await.unwrap_or_else(|_| {
                 Err(RequestError::Lost {
                     api,
                     reason: Arc::new(LostReason::Stopped),
                 })
             }),
-            Answer::Failed(error) => Err(error.unwrap_or(RequestError::NoAnswerAsked)),
+            Outcome::Failed(error) => Err(error.unwrap_or(RequestError::NoAnswerAsked)),
         }?;
-        if answer.error_code.is_none() {
+        if outcome.error_code.is_none() {
             let range = |api: &crate::wire::api::api_versions::ApiVersion| {
                 (api.api_key, (api.min_version, api.max_version))
             };
-            return Ok(answer.api_keys.iter().map(range).collect());
+            return Ok(outcome.api_keys.iter().map(range).collect());
         }
-        let named = answer
+        let named = outcome
             .api_keys
             .iter()
             .find(|api| api.api_key == ApiVersionsRequest::API_KEY)
             .map_or(min, |api| api.max_version.clamp(min, max));
-        if answer.error_code != ErrorCode::UNSUPPORTED_VERSION || named >= version {
+        if outcome.error_code != ErrorCode::UNSUPPORTED_VERSION || named >= version {
             return Err(RequestError::UnsupportedVersion(UnsupportedVersion {
                 api: ApiVersionsRequest::NAME,
                 min,
@@ -595,7 +595,7 @@ async fn negotiate(handle: &Handle, timeout: Duration) -> Result<Versions, Reque
     }
 }
 
-/// Reads an answer to ApiVersions. An answer with error 35 is always in version 0, and old brokers leave out the list in it.
+/// Reads a response to ApiVersions. A response with error 35 is always in version 0, and old brokers leave out the list in it.
 fn read_versions(version: i16, r: &mut Reader) -> Result<ApiVersionsResponse, DecodeError> {
     let mut code = r.clone();
     if code.i16() != Ok(ErrorCode::UNSUPPORTED_VERSION.0) {

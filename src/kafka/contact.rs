@@ -29,14 +29,14 @@ struct Seen {
 pub struct ContactView {
     /// True if the cluster has answered and no request to it as a whole has failed since.
     pub reachable: bool,
-    /// Time since the last answer; `None` before the first one.
+    /// Time since the last response; `None` before the first one.
     pub since_last_answer: Option<Duration>,
     /// Why the cluster cannot be reached.
     pub error: Option<String>,
 }
 
 impl Contact {
-    /// Begins without an answer. `mirror` is the name for the log.
+    /// Begins without a response. `mirror` is the name for the log.
     pub fn new(mirror: &str, side: Side) -> Self {
         Self {
             mirror: mirror.to_owned(),
@@ -57,18 +57,18 @@ impl Contact {
         }
     }
 
-    /// Notes that no broker of the cluster could be reached. Logs only the first failure after an answer.
+    /// Notes that no broker of the cluster could be reached. Logs only the first failure after a response.
     pub fn failed(&self, error: &(dyn std::error::Error + 'static)) {
-        let words = chain(error).to_string();
+        let message = chain(error).to_string();
         let first = {
             let mut seen = self.seen();
-            seen.error.replace(words.clone()).is_none()
+            seen.error.replace(message.clone()).is_none()
         };
         if first {
             warn!(
                 mirror = %self.mirror,
                 side = %self.side,
-                error = %words,
+                error = %message,
                 "cluster cannot be reached: truemirror retries"
             );
         }

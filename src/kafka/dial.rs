@@ -13,7 +13,7 @@ use super::connect::{Address, BoxStream, ByteStream, Connect, ConnectError, TcpC
 use super::connection::{Connection, ConnectionOptions, LostReason, RequestError};
 use super::login::{Login, log_in};
 use crate::config::Security;
-use crate::security::{TlsClient, Told};
+use crate::security::{CertificateCallback, TlsClient};
 
 /// Without a buffer, rustls makes a system call for every 4 KiB.
 const TLS_READ_BYTES: usize = 64 * 1024;
@@ -27,13 +27,18 @@ pub struct Secured {
 }
 
 impl Secured {
-    /// Takes the settings of the configuration. `whose` names the connections in the log. `told` receives the facts of our own
+    /// Takes the settings of the configuration. `whose` names the connections in the log. `on_read` receives the facts of our own
     /// certificate. `limit` is the time limit of a request for a token. Reads no file before the first connection.
-    pub fn new(security: &Security, whose: &str, limit: Duration, told: Told) -> Self {
+    pub fn new(
+        security: &Security,
+        whose: &str,
+        limit: Duration,
+        on_read: CertificateCallback,
+    ) -> Self {
         let tls = security.tls.as_ref();
         let sasl = security.sasl.as_ref();
         Self {
-            tls: tls.map(|tls| TlsClient::new(whose, tls, told)),
+            tls: tls.map(|tls| TlsClient::new(whose, tls, on_read)),
             login: sasl.map(|sasl| Arc::new(Login::new(sasl, whose, limit))),
         }
     }

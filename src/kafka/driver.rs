@@ -16,7 +16,7 @@ use super::errors::{LostReason, RequestError};
 use crate::wire::bounded::Reader;
 use crate::wire::frame::{LENGTH_BYTES, SegmentedFrame, checked_length, response_correlation_id};
 
-/// The longest pause that one answer can impose. After an answer far above a quota on bytes, a broker asks for minutes, and reads
+/// The longest pause that one response can impose. After a response far above a quota on bytes, a broker asks for minutes, and reads
 /// nothing from the connection until they are over. More than an hour is a fault.
 const MAX_THROTTLE: Duration = Duration::from_secs(3600);
 
@@ -29,13 +29,13 @@ const READ_BYTES: usize = 16 * 1024;
 /// The pauses that brokers asked for with their throttle times.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Throttling {
-    /// The number of answers that asked for a pause.
+    /// The number of responses that asked for a pause.
     pub count: u64,
     /// The sum of the pauses.
     pub total: Duration,
 }
 
-/// Passes an answer or an error to the caller, after the pause in the answer is in force.
+/// Passes a response or an error to the caller, after the pause in the response is in force.
 pub(super) type Complete = Box<dyn FnOnce(&Shared, Result<Bytes, RequestError>) + Send>;
 
 pub(super) struct Waiter {
@@ -44,12 +44,12 @@ pub(super) struct Waiter {
     pub(super) after: Duration,
     pub(super) deadline: Instant,
     pub(super) expected_bytes: usize,
-    /// The largest answer that is accepted.
+    /// The largest response that is accepted.
     pub(super) max_frame_bytes: usize,
     pub(super) complete: Complete,
 }
 
-pub(super) enum Life {
+pub(super) enum Health {
     Open,
     Poisoned(Arc<LostReason>),
 }
@@ -61,7 +61,7 @@ pub(super) struct Held {
 }
 
 pub(super) struct State {
-    pub(super) life: Life,
+    pub(super) health: Health,
     pub(super) waiters: VecDeque<Waiter>,
     /// The requests that wait while a login is renewed: nothing else may be sent then (KIP-368).
     pub(super) held: Option<VecDeque<Held>>,
@@ -92,10 +92,10 @@ impl Shared {
         let reason = Arc::new(reason);
         let (waiters, held) = {
             let mut state = self.state();
-            if let Life::Poisoned(_) = state.life {
+            if let Health::Poisoned(_) = state.health {
                 return;
             }
-            state.life = Life::Poisoned(Arc::clone(&reason));
+            state.health = Health::Poisoned(Arc::clone(&reason));
             (std::mem::take(&mut state.waiters), state.held.take())
         };
         self.ended.cancel();
@@ -192,7 +192,7 @@ pub(super) async fn run<S>(
     let (read, write) = tokio::io::split(stream);
     // The queue stays open until the reason is stored. A caller would take a closed queue for a full queue.
     let reason = tokio::select! {
-        reason = read_answers(read, &shared) => reason,
+        reason = read_responses(read, &shared) => reason,
         reason = write_frames(write, &mut queue, &shared) => reason,
         reason = watch_deadlines(&shared) => reason,
         () = shared.close.notified() => LostReason::Closed,
@@ -245,7 +245,7 @@ async fn watch_deadlines(shared: &Shared) -> LostReason {
     }
 }
 
-async fn read_answers(mut read: impl AsyncRead + Unpin, shared: &Shared) -> LostReason {
+async fn read_responses(mut read: impl AsyncRead + Unpin, shared: &Shared) -> LostReason {
     let mut buffer = BytesMut::new();
     loop {
         let body = match read_frame(&mut read, &mut buffer, shared).await {
@@ -285,7 +285,7 @@ async fn read_frame(
     if let Some(other) = other_protocol(prefix) {
         return Err(LostReason::OtherProtocol(other));
     }
-    // If no request waits, a short frame is enough: the header already shows that the answer is unexpected.
+    // If no request waits, a short frame is enough: the header already shows that the response is unexpected.
     let (expected, limit) = {
         let state = shared.state();
         state.waiters.front().map_or((0, READ_BYTES), |waiter| {

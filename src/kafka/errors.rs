@@ -9,7 +9,7 @@ use hyper::StatusCode;
 
 use crate::domain::address::Address;
 use crate::domain::types::BrokerId;
-use crate::security::{SecretError, TlsFault};
+use crate::security::{SecretError, TlsError};
 use crate::wire::bounded::{DecodeError, EncodeError};
 use crate::wire::frame::FrameLengthError;
 use crate::wire::sasl::{Mechanism, ScramError};
@@ -41,10 +41,10 @@ pub enum LostReason {
     /// The other side speaks another protocol.
     #[error("the answer is in {0}")]
     OtherProtocol(&'static str),
-    /// An answer came that belongs to no request, or not to the next one.
+    /// A response came that belongs to no request, or not to the next one.
     #[error("answer {answered} came where {expected:?} was expected")]
     Unexpected {
-        /// The correlation id of the answer.
+        /// The correlation id of the response.
         answered: i32,
         /// The correlation id of the next request; `None` if no request waits.
         expected: Option<i32>,
@@ -77,7 +77,7 @@ pub struct UnsupportedVersion {
     pub broker: Option<(i16, i16)>,
 }
 
-/// Why a request has no answer.
+/// Why a request has no response.
 #[derive(Clone, Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum RequestError {
@@ -110,7 +110,7 @@ pub enum RequestError {
     /// Both sides support no common version. Nothing was sent.
     #[error(transparent)]
     UnsupportedVersion(#[from] UnsupportedVersion),
-    /// The answer cannot be decoded.
+    /// The response cannot be decoded.
     #[error("the answer to {api} version {version} cannot be read")]
     Decode {
         /// The request.
@@ -133,7 +133,7 @@ pub enum RequestError {
     /// A Produce with acks = 0 is never answered, so its outcome would stay unknown. Nothing was sent.
     #[error("Produce with acks = 0 is never answered and not sent")]
     NoAnswerAsked,
-    /// Too many requests wait for answers. Nothing was sent.
+    /// Too many requests wait for responses. Nothing was sent.
     #[error("{api} was not sent: {in_flight} requests are under way on this connection")]
     QueueFull {
         /// The request.
@@ -156,7 +156,7 @@ impl RequestError {
         }
     }
 
-    /// Why the connection was lost, if that is why there is no answer.
+    /// Why the connection was lost, if that is why there is no response.
     pub fn lost_reason(&self) -> Option<&LostReason> {
         match self {
             Self::NotSent { reason, .. } | Self::Lost { reason, .. } => Some(reason),
@@ -225,7 +225,7 @@ pub enum ConnectError {
         address: Address,
         /// The cause.
         #[source]
-        source: TlsFault,
+        source: TlsError,
     },
     /// The broker did not answer the first message of the TLS handshake.
     #[error(
@@ -257,7 +257,7 @@ pub enum ConnectError {
         address: Address,
         /// The id of the cluster that was expected.
         expected: Arc<str>,
-        /// The cluster id of the answer; "none" if it has none.
+        /// The cluster id of the response; "none" if it has none.
         found: Arc<str>,
     },
     /// Metadata does not name this broker.
@@ -378,7 +378,7 @@ pub enum TokenError {
         endpoint: String,
         /// The cause.
         #[source]
-        source: TlsFault,
+        source: TlsError,
     },
     /// The endpoint did not answer the HTTP request.
     #[error("the token endpoint {endpoint} does not answer: {words}")]
@@ -406,7 +406,7 @@ pub enum TokenError {
         /// What happened, with the command's standard error.
         words: String,
     },
-    /// The endpoint accepted the request, but its answer has no token.
+    /// The endpoint accepted the request, but its response has no token.
     #[error("the answer of the token endpoint {endpoint} has no access_token")]
     NoToken {
         /// Host and port.

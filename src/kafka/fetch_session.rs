@@ -24,7 +24,7 @@ pub struct Wanted {
     pub current_leader_epoch: LeaderEpoch,
     /// The epoch of the record before `fetch_offset`. With it the leader finds out whether the two logs have diverged.
     pub last_fetched_epoch: LeaderEpoch,
-    /// The most bytes of this partition in one answer. The first batch may be larger.
+    /// The most bytes of this partition in one response. The first batch may be larger.
     pub partition_max_bytes: i32,
 }
 
@@ -35,7 +35,7 @@ pub struct FetchLimits {
     pub max_wait_ms: i32,
     /// The number of bytes that ends this wait.
     pub min_bytes: i32,
-    /// The most bytes in one answer. The first batch may be larger.
+    /// The most bytes in one response. The first batch may be larger.
     pub max_bytes: i32,
     /// True to read up to the last stable offset, false to read up to the high watermark.
     pub read_committed: bool,
@@ -72,7 +72,7 @@ impl FetchSession {
                 partition_max_bytes: one.partition_max_bytes,
                 ..FetchPartition::default()
             };
-            // The order decides which partitions fill the answer, so a topic may stand in the request several times.
+            // The order decides which partitions fill the response, so a topic may stand in the request several times.
             match topics.last_mut() {
                 Some(last) if last.topic == one.partition.topic => last.partitions.push(partition),
                 _ => topics.push(FetchTopic {
@@ -126,7 +126,7 @@ impl FetchSession {
         self.names.contains_key(&TopicId::default())
     }
 
-    /// Notes the session of an answer. Returns false if the broker has forgotten the session. Such an answer has no data, and the
+    /// Notes the session of a response. Returns false if the broker has forgotten the session. Such a response has no data, and the
     /// next request begins a new session.
     pub fn answered(&mut self, error_code: ErrorCode, session_id: i32) -> bool {
         if !error_code.is_none() {
@@ -148,7 +148,7 @@ impl FetchSession {
         *self = Self::default();
     }
 
-    /// Finds the partition of an answer, which gives the topic's name (before version 13) or its id. `None` if the session does not
+    /// Finds the partition of a response, which gives the topic's name (before version 13) or its id. `None` if the session does not
     /// contain the partition.
     pub fn partition_of(
         &self,
@@ -189,7 +189,12 @@ mod tests {
     }
 
     /// Session id and epoch, partitions asked with their offsets, partitions forgotten.
-    fn check(request: &FetchRequest, session: (i32, i32), asked: &[(i32, i64)], forgotten: &[i32]) {
+    fn check(
+        request: &FetchRequest,
+        session: (i32, i32),
+        requested: &[(i32, i64)],
+        forgotten: &[i32],
+    ) {
         let mut found: Vec<(i32, i64)> = request
             .topics
             .iter()
@@ -204,11 +209,11 @@ mod tests {
             .collect();
         gone.sort_unstable();
         assert_eq!((request.session_id, request.session_epoch), session);
-        assert_eq!((found.as_slice(), gone.as_slice()), (asked, forgotten));
+        assert_eq!((found.as_slice(), gone.as_slice()), (requested, forgotten));
     }
 
     #[test]
-    fn a_session_sends_what_changed() {
+    fn a_session_sends_only_changed_partitions() {
         let mut session = FetchSession::default();
         check(
             &session.request(&[wanted(0, 5), wanted(1, 9)], LIMITS),
@@ -238,14 +243,14 @@ mod tests {
         nameless.topic_id = TopicId::default();
         nameless.partition = TopicPartition::new("u", 0);
         let mut session = FetchSession::default();
-        for (asked, by_name) in [
+        for (requested, by_name) in [
             (vec![wanted(0, 5)], false),
             (vec![wanted(0, 5), nameless.clone()], true),
             (vec![wanted(0, 5), nameless], true),
             (vec![wanted(0, 5)], false),
         ] {
-            session.request(&asked, LIMITS);
-            assert_eq!(session.is_by_name(), by_name, "{asked:?}");
+            session.request(&requested, LIMITS);
+            assert_eq!(session.is_by_name(), by_name, "{requested:?}");
             session.answered(ErrorCode::NONE, 77);
         }
     }
@@ -270,7 +275,7 @@ mod tests {
     }
 
     #[test]
-    fn a_broker_without_room_for_sessions_is_asked_in_full() {
+    fn a_broker_without_room_for_sessions_gets_full_requests() {
         let mut session = FetchSession::default();
         session.request(&[wanted(0, 5)], LIMITS);
         assert!(session.answered(ErrorCode::NONE, 0));
@@ -294,7 +299,7 @@ mod tests {
     }
 
     #[test]
-    fn answers_name_topics_by_name_or_by_id() {
+    fn responses_name_topics_by_name_or_by_id() {
         let mut session = FetchSession::default();
         session.request(&[wanted(0, 5)], LIMITS);
         let found = Some(TopicPartition::new("t", 0));

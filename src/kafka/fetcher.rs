@@ -1,4 +1,4 @@
-//! Sends Fetch requests for many partitions to one broker, in a fetch session, and splits the answers into batches. Must not decide
+//! Sends Fetch requests for many partitions to one broker, in a fetch session, and splits the responses into batches. Must not decide
 //! what the batches mean.
 
 use std::time::Duration;
@@ -28,7 +28,7 @@ pub struct Fetcher {
     throttled: Duration,
 }
 
-/// The part of an answer about one partition.
+/// The part of a response about one partition.
 #[derive(Debug)]
 pub struct Fetched {
     /// The partition.
@@ -51,16 +51,16 @@ pub struct Fetched {
     pub fault: Option<BatchError>,
 }
 
-/// One answer to Fetch.
+/// One response to Fetch.
 #[derive(Debug, Default)]
 pub struct FetchOutcome {
-    /// The partitions that the answer contains.
+    /// The partitions that the response contains.
     pub partitions: Vec<Fetched>,
-    /// The bytes of all batches in the answer.
+    /// The bytes of all batches in the response.
     pub record_bytes: usize,
 }
 
-/// Why there is no answer.
+/// Why there is no response.
 #[derive(Debug, thiserror::Error)]
 pub enum FetchError {
     /// The broker cannot be reached.
@@ -127,7 +127,7 @@ impl Fetcher {
         self.connection.as_ref().map(Connection::round_trip)
     }
 
-    /// Sends one Fetch. Returns the fetcher together with the answer.
+    /// Sends one Fetch. Returns the fetcher together with the response.
     pub async fn fetch(
         mut self,
         cluster: Cluster,
@@ -138,7 +138,7 @@ impl Fetcher {
         timeout: Duration,
     ) -> (Self, Result<FetchOutcome, FetchError>) {
         let outcome = self
-            .ask(&cluster, broker, lane, &wanted, limits, timeout)
+            .send(&cluster, broker, lane, &wanted, limits, timeout)
             .await;
         if outcome.is_err() {
             self.connection = None;
@@ -147,7 +147,7 @@ impl Fetcher {
         (self, outcome)
     }
 
-    async fn ask(
+    async fn send(
         &mut self,
         cluster: &Cluster,
         broker: BrokerId,
@@ -186,7 +186,7 @@ impl Fetcher {
             if request.session_id == 0 {
                 return Err(FetchError::Refused { broker, code });
             }
-            // Do not return this as an answer: the caller would conclude that there is no new data.
+            // Do not return this as a response: the caller would conclude that there is no new data.
             tracing::debug!(%broker, %code, "fetch session is gone, beginning a new one");
         };
         let mut outcome = FetchOutcome::default();

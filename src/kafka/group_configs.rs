@@ -98,10 +98,10 @@ async fn configurable(
     timeout: Duration,
 ) -> Result<BTreeSet<Arc<str>>, GroupCallError> {
     let leaders = cluster.leaders();
-    let asked = leaders.brokers.keys().map(async |broker| {
+    let requested = leaders.brokers.keys().map(async |broker| {
         list_groups(&cluster.broker(*broker, Lane::Groups).await?, timeout).await
     });
-    let listed = try_join_all(asked).await?.into_iter().flatten();
+    let listed = try_join_all(requested).await?.into_iter().flatten();
     Ok(listed
         .filter(|group| {
             !group.group_type.is_empty() && !group.group_type.eq_ignore_ascii_case("classic")
@@ -139,9 +139,9 @@ pub(crate) async fn alter_group_configs(
     changes: &[Wanted],
     timeout: Duration,
 ) -> Result<Result<(), Refusal>, AdminError> {
-    let mut answers = alter_configs(connection, GROUP, [(group, changes)], false, timeout).await?;
-    let answer = answers.remove(group);
-    answer.ok_or_else(|| left_out("IncrementalAlterConfigs", group))
+    let mut results = alter_configs(connection, GROUP, [(group, changes)], false, timeout).await?;
+    let response = results.remove(group);
+    response.ok_or_else(|| left_out("IncrementalAlterConfigs", group))
 }
 
 /// The groups among these whose configs the principal may not change. Changes nothing.
@@ -155,9 +155,9 @@ pub(crate) async fn denied_to_alter(
 ) -> Result<Vec<Arc<str>>, GroupCallError> {
     let connection = cluster.any(Lane::Control).await?;
     let unchanged: Vec<(_, &[Wanted])> = groups.iter().map(|group| (group, &[][..])).collect();
-    let answers = alter_configs(&connection, GROUP, unchanged, true, timeout).await?;
-    let denied = answers.into_iter().filter(|(_, answer)| {
-        (answer.as_ref())
+    let results = alter_configs(&connection, GROUP, unchanged, true, timeout).await?;
+    let denied = results.into_iter().filter(|(_, response)| {
+        (response.as_ref())
             .is_err_and(|refusal| refusal.code == ErrorCode::GROUP_AUTHORIZATION_FAILED)
     });
     Ok(denied.map(|(group, _)| group).collect())

@@ -35,10 +35,10 @@ const GROUP: i8 = 0;
 const MANY_COORDINATORS: i16 = 4;
 const MANY_GROUPS: i16 = 8;
 
-/// The most groups in one request. The answer must fit into a frame.
+/// The most groups in one request. The response must fit into a frame.
 const GROUPS_AT_ONCE: usize = 50;
 
-/// Why a request about groups has no usable answer.
+/// Why a request about groups has no usable response.
 #[derive(Clone, Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum GroupCallError {
@@ -66,15 +66,15 @@ pub async fn list_groups(
     connection: &Connection,
     timeout: Duration,
 ) -> Result<Vec<ListedGroup>, GroupCallError> {
-    let answer = connection
+    let response = connection
         .call(&ListGroupsRequest::default(), timeout)
         .await?;
     let refused = |code| GroupCallError::Refused {
         api: "ListGroups",
         code,
     };
-    ErrorCode(answer.error_code).ok().map_err(refused)?;
-    Ok(answer.groups)
+    ErrorCode(response.error_code).ok().map_err(refused)?;
+    Ok(response.groups)
 }
 
 /// True if a listed group has members. Brokers before 2.6 do not say it.
@@ -116,15 +116,15 @@ pub async fn read_groups(
     timeout: Duration,
 ) -> Result<BrokerGroups, GroupCallError> {
     let knows_shares = knows_share_groups(connection);
-    let (mut consumers, mut answer) = (Vec::new(), BrokerGroups::default());
+    let (mut consumers, mut response) = (Vec::new(), BrokerGroups::default());
     for listed in list_groups(connection, timeout).await? {
         let is_wanted = wanted(&listed.group_id);
         let group = listed.group_id.as_str().into();
         match group_kind(&listed.protocol_type, &listed.group_type) {
             GroupKind::Consumer if is_wanted => consumers.push(group),
-            GroupKind::Share if is_wanted && knows_shares => answer.shares.push(group),
+            GroupKind::Share if is_wanted && knows_shares => response.shares.push(group),
             GroupKind::Consumer | GroupKind::Share if !is_wanted => {}
-            GroupKind::Consumer | GroupKind::Share | GroupKind::Other => answer.others += 1,
+            GroupKind::Consumer | GroupKind::Share | GroupKind::Other => response.others += 1,
         }
     }
     // Only a request for stable offsets shows open commits. It hides the finished commits of their partitions.
@@ -133,14 +133,14 @@ pub async fn read_groups(
         for (group, offsets) in fetch(connection, names, true, timeout).await? {
             match offsets {
                 Err(ErrorCode::UNSTABLE_OFFSET_COMMIT) => unstable.push(group),
-                offsets => answer.offsets.push((group, offsets)),
+                offsets => response.offsets.push((group, offsets)),
             }
         }
     }
-    answer.unstable = u64::try_from(unstable.len()).unwrap_or(u64::MAX);
-    let rest = read_offsets(connection, &unstable, &answer.shares, timeout).await?;
-    answer.offsets.extend(rest);
-    Ok(answer)
+    response.unstable = u64::try_from(unstable.len()).unwrap_or(u64::MAX);
+    let rest = read_offsets(connection, &unstable, &response.shares, timeout).await?;
+    response.offsets.extend(rest);
+    Ok(response)
 }
 
 /// Reads the committed offsets of consumer groups and share groups, in as many requests as necessary.
@@ -198,7 +198,7 @@ pub async fn logs(
             by_leader.entry(leader).or_default().push((name, epoch));
         }
     }
-    let asked = by_leader.iter().map(async |(leader, parts)| {
+    let requested = by_leader.iter().map(async |(leader, parts)| {
         let connection = cluster.broker(*leader, Lane::Groups).await?;
         let (starts, ends) = tokio::join!(
             list_offsets(&connection, OffsetKind::LogStart, parts, timeout),
@@ -207,8 +207,8 @@ pub async fn logs(
         Ok::<_, GroupCallError>((starts?, ends?))
     });
     let (mut logs, mut silent) = (Logs::new(), Vec::new());
-    for (leader, answer) in by_leader.keys().zip(join_all(asked).await) {
-        match answer {
+    for (leader, response) in by_leader.keys().zip(join_all(requested).await) {
+        match response {
             Ok((starts, ends)) => {
                 for ((name, start), (_, end)) in starts.into_iter().zip(ends) {
                     if let (Ok(start), Ok(end)) = (start, end) {
@@ -249,8 +249,8 @@ async fn fetch(
                 .with_group_id(text(group))
                 .with_topics(None)
                 .with_require_stable(require_stable);
-            let answer = connection.call(&request, timeout).await?;
-            let all = answer.topics.iter().flat_map(|topic| {
+            let response = connection.call(&request, timeout).await?;
+            let all = response.topics.iter().flat_map(|topic| {
                 let partitions = topic.partitions.iter();
                 partitions.map(|one| {
                     let metadata = one.metadata.as_ref();
@@ -258,19 +258,19 @@ async fn fetch(
                     (&*topic.name, index, offset, metadata, one.error_code)
                 })
             });
-            Ok((Arc::clone(group), offsets(answer.error_code, all)))
+            Ok((Arc::clone(group), offsets(response.error_code, all)))
         });
         return join_all(calls).await.into_iter().collect();
     }
-    let asked = groups.iter().map(|group| {
-        let asked = OffsetFetchRequestGroup::default().with_group_id(text(group));
-        asked.with_topics(None)
+    let requested = groups.iter().map(|group| {
+        let requested = OffsetFetchRequestGroup::default().with_group_id(text(group));
+        requested.with_topics(None)
     });
     let request = OffsetFetchRequest::default()
-        .with_groups(asked.collect())
+        .with_groups(requested.collect())
         .with_require_stable(require_stable);
-    let answer = connection.call(&request, timeout).await?;
-    let groups = answer.groups.iter().map(|group| {
+    let response = connection.call(&request, timeout).await?;
+    let groups = response.groups.iter().map(|group| {
         let all = group.topics.iter().flat_map(|topic| {
             let partitions = topic.partitions.iter();
             partitions.map(|one| {
@@ -288,9 +288,9 @@ async fn fetch(
 }
 
 /// Topic, partition, offset, metadata and error code.
-type Answered<'a> = (&'a StrBytes, i32, i64, Option<&'a StrBytes>, i16);
+type FetchedOffset<'a> = (&'a StrBytes, i32, i64, Option<&'a StrBytes>, i16);
 
-fn offsets<'a>(code: i16, partitions: impl Iterator<Item = Answered<'a>>) -> GroupOffsets {
+fn offsets<'a>(code: i16, partitions: impl Iterator<Item = FetchedOffset<'a>>) -> GroupOffsets {
     ErrorCode(code).ok()?;
     let mut found = BTreeMap::new();
     for (topic, partition, offset, metadata, code) in partitions {
@@ -329,8 +329,8 @@ pub async fn coordinators(
             key_type: GROUP,
             coordinator_keys: groups.to_vec(),
         };
-        let answer = connection.call(&request, timeout).await?;
-        Ok::<_, RequestError>(found(groups, answer))
+        let response = connection.call(&request, timeout).await?;
+        Ok::<_, RequestError>(found(groups, response))
     });
     let mut all = BTreeMap::new();
     for found in join_all(calls).await {
@@ -346,20 +346,20 @@ pub async fn coordinators(
 
 fn found(
     groups: &[Arc<str>],
-    answer: FindCoordinatorResponse,
+    response: FindCoordinatorResponse,
 ) -> Vec<(Arc<str>, Result<BrokerId, ErrorCode>)> {
     let one = |code: ErrorCode, broker: BrokerId| {
         let unknown = Err(ErrorCode::COORDINATOR_NOT_AVAILABLE);
         code.ok()
             .and(if broker.0 < 0 { unknown } else { Ok(broker) })
     };
-    if answer.coordinators.is_empty() {
+    if response.coordinators.is_empty() {
         let groups = groups.iter().take(1).cloned();
         return groups
-            .map(|group| (group, one(answer.error_code, answer.node_id)))
+            .map(|group| (group, one(response.error_code, response.node_id)))
             .collect();
     }
-    let found = answer.coordinators.into_iter();
+    let found = response.coordinators.into_iter();
     found
         .map(|each| (each.key, one(each.error_code, each.node_id)))
         .collect()
@@ -409,13 +409,13 @@ pub async fn commit_offsets(
     let request = OffsetCommitRequest::default()
         .with_group_id(text(group))
         .with_topics(topics);
-    let answer = connection.call(&request, timeout).await?;
-    let answered = answer.topics.into_iter().flat_map(|topic| {
+    let response = connection.call(&request, timeout).await?;
+    let results = response.topics.into_iter().flat_map(|topic| {
         let name: Arc<str> = topic.name.as_str().into();
         topic.partitions.into_iter().map(move |partition| {
             let tp = TopicPartition::of(&name, partition.partition_index);
             (tp, ErrorCode(partition.error_code))
         })
     });
-    Ok(answered.collect())
+    Ok(results.collect())
 }

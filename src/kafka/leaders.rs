@@ -1,4 +1,4 @@
-//! The brokers, topics, partitions and leaders of a cluster, and the rule by which a new answer replaces an old one. Must not send
+//! The brokers, topics, partitions and leaders of a cluster, and the rule by which a new response replaces an old one. Must not send
 //! requests.
 
 use std::collections::BTreeMap;
@@ -48,7 +48,7 @@ pub struct TopicMetadata {
     pub partitions: BTreeMap<i32, PartitionMetadata>,
 }
 
-/// One answer to Metadata, as plain values.
+/// One response to Metadata, as plain values.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Metadata {
     /// The brokers that are alive.
@@ -66,7 +66,7 @@ fn broker(id: i32) -> Option<BrokerId> {
 }
 
 impl Metadata {
-    /// Reads an answer. Leaves out brokers with an invalid port, and topics without a name.
+    /// Reads a response. Leaves out brokers with an invalid port, and topics without a name.
     pub fn from_response(response: MetadataResponse) -> Self {
         let brokers = response.brokers.into_iter().filter_map(|broker| {
             let address = Address {
@@ -88,7 +88,7 @@ impl Metadata {
         }
     }
 
-    /// The id of a topic; zero if the answer does not contain the topic, or if the broker does not support ids.
+    /// The id of a topic; zero if the response does not contain the topic, or if the broker does not support ids.
     pub fn topic_id(&self, topic: &str) -> TopicId {
         id_of(&self.topics, topic)
     }
@@ -120,7 +120,7 @@ impl TopicMetadata {
         }
     }
 
-    /// Returns this answer, with the partitions of `known` that have a newer leader epoch. Answers come from different brokers, and
+    /// Returns this response, with the partitions of `known` that have a newer leader epoch. Answers come from different brokers, and
     /// an outdated one must not bring an old leader back. If the topic id has changed, it is another topic, and nothing of `known`
     /// stays.
     fn newer_of(mut self, known: &Self) -> Self {
@@ -178,17 +178,17 @@ impl Leaders {
 
     /// True if `absorb` would change anything.
     pub(super) fn lacks(&self, metadata: &Metadata, everything: bool) -> bool {
-        let is_known = |(name, answer): (&Arc<str>, &TopicMetadata)| {
+        let is_known = |(name, response): (&Arc<str>, &TopicMetadata)| {
             self.topics
                 .get(name)
-                .is_some_and(|known| answer.clone().newer_of(known) == *known)
+                .is_some_and(|known| response.clone().newer_of(known) == *known)
         };
         self.brokers != metadata.brokers
             || (everything && self.topics.len() != metadata.topics.len())
             || !metadata.topics.iter().all(is_known)
     }
 
-    /// Adds an answer. `everything` means that the request was for all topics: topics that the answer does not contain are then
+    /// Adds a response. `everything` means that the request was for all topics: topics that the response does not contain are then
     /// removed.
     pub fn absorb(&mut self, metadata: &Metadata, everything: bool) {
         self.brokers = metadata.brokers.clone();
@@ -196,10 +196,10 @@ impl Leaders {
             self.topics
                 .retain(|name, _| metadata.topics.contains_key(name));
         }
-        for (name, answer) in &metadata.topics {
+        for (name, response) in &metadata.topics {
             let newest = match self.topics.get(name) {
-                Some(known) => answer.clone().newer_of(known),
-                None => answer.clone(),
+                Some(known) => response.clone().newer_of(known),
+                None => response.clone(),
             };
             self.topics.insert(Arc::clone(name), newest);
         }
@@ -210,7 +210,7 @@ impl Leaders {
 mod tests {
     use super::*;
 
-    fn answer(topic_id: u8, error: ErrorCode, leaders: &[(i32, i32)]) -> Metadata {
+    fn response(topic_id: u8, error: ErrorCode, leaders: &[(i32, i32)]) -> Metadata {
         let partitions = leaders.iter().enumerate().map(|(index, (leader, epoch))| {
             let metadata = PartitionMetadata {
                 leader: broker(*leader),
@@ -239,21 +239,25 @@ mod tests {
         let gone = ErrorCode::UNKNOWN_TOPIC_OR_PARTITION;
         let tp = TopicPartition::new("t", 0);
         let cases = [
-            (answer(1, none, &[(2, 6)]), Some((2, 6)), "newer"),
-            (answer(1, none, &[(3, 5)]), Some((3, 5)), "the same epoch"),
-            (answer(1, none, &[(2, 4)]), Some((1, 5)), "older"),
-            (answer(1, none, &[(-1, 6)]), None, "newer, without a leader"),
-            (answer(2, none, &[(9, 0)]), Some((9, 0)), "recreated"),
-            (answer(0, gone, &[]), None, "deleted"),
+            (response(1, none, &[(2, 6)]), Some((2, 6)), "newer"),
+            (response(1, none, &[(3, 5)]), Some((3, 5)), "the same epoch"),
+            (response(1, none, &[(2, 4)]), Some((1, 5)), "older"),
             (
-                answer(0, ErrorCode::TOPIC_AUTHORIZATION_FAILED, &[]),
+                response(1, none, &[(-1, 6)]),
+                None,
+                "newer, without a leader",
+            ),
+            (response(2, none, &[(9, 0)]), Some((9, 0)), "recreated"),
+            (response(0, gone, &[]), None, "deleted"),
+            (
+                response(0, ErrorCode::TOPIC_AUTHORIZATION_FAILED, &[]),
                 Some((1, 5)),
                 "not allowed",
             ),
         ];
         for (next, leader, why) in cases {
             let mut leaders = Leaders::default();
-            leaders.absorb(&answer(1, none, &[(1, 5)]), true);
+            leaders.absorb(&response(1, none, &[(1, 5)]), true);
             leaders.absorb(&next, false);
             let leader = leader.map(|(id, epoch)| (BrokerId(id), LeaderEpoch(epoch)));
             assert_eq!(leaders.leader(&tp), leader, "{why}");
@@ -261,9 +265,9 @@ mod tests {
     }
 
     #[test]
-    fn an_answer_for_all_topics_removes_those_that_are_gone() {
+    fn a_response_for_all_topics_removes_deleted_topics() {
         let mut leaders = Leaders::default();
-        leaders.absorb(&answer(1, ErrorCode::NONE, &[(1, 5)]), true);
+        leaders.absorb(&response(1, ErrorCode::NONE, &[(1, 5)]), true);
         leaders.absorb(&Metadata::default(), false);
         assert_eq!(leaders.topics.len(), 1);
         leaders.absorb(&Metadata::default(), true);

@@ -14,7 +14,7 @@ use crate::wire::api::list_offsets::{ListOffsetsPartition, ListOffsetsRequest, L
 use crate::wire::api::producers::{DescribeProducersRequest, ProducerState, TopicRequest};
 use crate::wire::error_code::ErrorCode;
 
-/// The offset of a log to ask for.
+/// The offset of a log to request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum OffsetKind {
     /// The first offset that is still there.
@@ -58,14 +58,14 @@ impl OffsetKind {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum PartitionError {
     /// The broker refuses the partition.
-    #[error("{code}{}", broker_words(message.as_deref()))]
+    #[error("{code}{}", broker_message(message.as_deref()))]
     Refused {
         /// The error code.
         code: ErrorCode,
         /// The broker's message, if it sent one.
         message: Option<Arc<str>>,
     },
-    /// The answer does not contain the partition.
+    /// The response does not contain the partition.
     #[error("the broker's answer does not contain the partition")]
     LeftOut,
 }
@@ -83,14 +83,14 @@ pub struct ListedOffset {
 }
 
 fn in_order<'a, T>(
-    asked: impl Iterator<Item = &'a TopicPartition>,
-    mut answered: HashMap<TopicPartition, Result<T, PartitionError>>,
+    requested: impl Iterator<Item = &'a TopicPartition>,
+    mut results: HashMap<TopicPartition, Result<T, PartitionError>>,
 ) -> PerPartition<T> {
-    let answer = |tp: TopicPartition| {
-        let found = answered.remove(&tp).unwrap_or(Err(PartitionError::LeftOut));
+    let response = |tp: TopicPartition| {
+        let found = results.remove(&tp).unwrap_or(Err(PartitionError::LeftOut));
         (tp, found)
     };
-    asked.cloned().map(answer).collect()
+    requested.cloned().map(response).collect()
 }
 
 fn refused(code: ErrorCode, message: Option<Arc<str>>) -> Result<(), PartitionError> {
@@ -98,11 +98,11 @@ fn refused(code: ErrorCode, message: Option<Arc<str>>) -> Result<(), PartitionEr
         .map_err(|code| PartitionError::Refused { code, message })
 }
 
-/// Asks for one offset of each log. Each partition has the leader epoch that the caller knows, so that a former leader refuses.
+/// Requests one offset of each log. Each partition has the leader epoch that the caller knows, so that a former leader refuses.
 /// With [`LeaderEpoch::NONE`] the broker does not check.
 ///
 /// # Errors
-/// If the request as a whole has no answer.
+/// If the request as a whole has no response.
 pub async fn list_offsets(
     connection: &Connection,
     kind: OffsetKind,
@@ -126,7 +126,7 @@ pub async fn list_offsets(
         }),
     };
     let response = connection.call(&request, timeout).await?;
-    let mut answered = HashMap::new();
+    let mut results = HashMap::new();
     for topic in response.topics {
         for partition in topic.partitions {
             let tp = TopicPartition::of(&topic.name, partition.partition_index);
@@ -134,10 +134,10 @@ pub async fn list_offsets(
                 offset: partition.offset,
                 leader_epoch: partition.leader_epoch,
             };
-            answered.insert(tp, refused(partition.error_code, None).map(|()| offset));
+            results.insert(tp, refused(partition.error_code, None).map(|()| offset));
         }
     }
-    Ok(in_order(parts.iter().map(|(tp, _)| tp), answered))
+    Ok(in_order(parts.iter().map(|(tp, _)| tp), results))
 }
 
 /// Like [`list_offsets`], for one partition.
@@ -158,7 +158,7 @@ pub(crate) async fn list_offset(
 /// the leader.
 ///
 /// # Errors
-/// If the request as a whole has no answer.
+/// If the request as a whole has no response.
 pub async fn describe_producers(
     connection: &Connection,
     parts: &[TopicPartition],
@@ -172,21 +172,21 @@ pub async fn describe_producers(
         }),
     };
     let response = connection.call(&request, timeout).await?;
-    let mut answered = HashMap::new();
+    let mut results = HashMap::new();
     for topic in response.topics {
         for partition in topic.partitions {
             let tp = TopicPartition::of(&topic.name, partition.partition_index);
             let good = refused(partition.error_code, partition.error_message);
-            answered.insert(tp, good.map(|()| partition.active_producers));
+            results.insert(tp, good.map(|()| partition.active_producers));
         }
     }
-    Ok(in_order(parts.iter(), answered))
+    Ok(in_order(parts.iter(), results))
 }
 
 /// Raises the log start of each partition to the given offset. Returns the new log starts.
 ///
 /// # Errors
-/// If the request as a whole has no answer.
+/// If the request as a whole has no response.
 pub async fn delete_records(
     connection: &Connection,
     parts: &[(TopicPartition, i64)],
@@ -207,15 +207,15 @@ pub async fn delete_records(
         timeout_ms: broker_timeout_ms(timeout),
     };
     let response = connection.call(&request, timeout).await?;
-    let mut answered = HashMap::new();
+    let mut results = HashMap::new();
     for topic in response.topics {
         for partition in topic.partitions {
             let tp = TopicPartition::of(&topic.name, partition.partition_index);
             let good = refused(partition.error_code, None);
-            answered.insert(tp, good.map(|()| partition.low_watermark));
+            results.insert(tp, good.map(|()| partition.low_watermark));
         }
     }
-    Ok(in_order(parts.iter().map(|(tp, _)| tp), answered))
+    Ok(in_order(parts.iter().map(|(tp, _)| tp), results))
 }
 
 /// The time limit that the broker gets: three quarters of ours, so that its timeout error still reaches us.
@@ -224,7 +224,7 @@ pub(super) fn broker_timeout_ms(timeout: Duration) -> i32 {
 }
 
 /// The broker's message for the end of a line. Some brokers send an empty message.
-pub(super) fn broker_words(message: Option<&str>) -> String {
+pub(super) fn broker_message(message: Option<&str>) -> String {
     match message {
         None | Some("") => String::new(),
         Some(text) => format!(": {text}"),

@@ -16,7 +16,7 @@ use crate::wire::schema::Request;
 /// The time limit of a connection attempt. Even the most distant listener accepts a connection sooner.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Why a request to a listener has no answer.
+/// Why a request to a listener has no response.
 #[derive(Debug, thiserror::Error)]
 pub enum PeerError {
     /// The listener cannot be reached.
@@ -73,7 +73,7 @@ impl Peers {
         }
     }
 
-    /// Sends a request to the listener at `address`, and waits for the answer.
+    /// Sends a request to the listener at `address`, and waits for the response.
     ///
     /// # Errors
     /// See [`PeerError`].

@@ -41,8 +41,8 @@ pub(crate) async fn allowed(
             .with_topics(Some(some.iter().map(named).collect()))
             .with_allow_auto_topic_creation(false)
             .with_include_topic_authorized_operations(true);
-        let answer = connection.call(&request, timeout).await?;
-        for topic in answer.topics {
+        let response = connection.call(&request, timeout).await?;
+        for topic in response.topics {
             // Brokers list no operations to a user without Describe, which every other right on a topic implies.
             let allowed = match ErrorCode(topic.error_code) {
                 ErrorCode::TOPIC_AUTHORIZATION_FAILED => 0,
@@ -75,7 +75,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_not_allowed_is_missing() {
+    fn operations_that_are_not_allowed_are_missing() {
         let needed = [READ, WRITE, ALTER_CONFIGS];
         for (allowed, wanted) in [
             (0b1001_1111_1000, vec![]),

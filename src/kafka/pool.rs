@@ -76,8 +76,8 @@ pub async fn cluster_id_of(
     timeout: Duration,
 ) -> Result<Option<Arc<str>>, RequestError> {
     let brokers_only = MetadataRequest::default().with_topics(Some(Vec::new()));
-    let answer = connection.call(&brokers_only, timeout).await?;
-    Ok(answer.cluster_id.as_deref().map(Arc::from))
+    let response = connection.call(&brokers_only, timeout).await?;
+    Ok(response.cluster_id.as_deref().map(Arc::from))
 }
 
 /// The state of one connection.

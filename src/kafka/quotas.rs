@@ -25,14 +25,14 @@ pub async fn describe_quotas(
     timeout: Duration,
 ) -> Result<Quotas, AdminError> {
     let request = DescribeClientQuotasRequest::default();
-    let answer = connection.call(&request, timeout).await?;
+    let response = connection.call(&request, timeout).await?;
     granted(
         "DescribeClientQuotas",
         "the cluster",
-        answer.error_code,
-        answer.error_message.as_ref(),
+        response.error_code,
+        response.error_message.as_ref(),
     )?;
-    let entries = answer.entries.unwrap_or_default().into_iter();
+    let entries = response.entries.unwrap_or_default().into_iter();
     let quotas = entries.map(|entry| {
         let values = entry.values.into_iter();
         let values = values.map(|quota| (quota.key.as_str().into(), QuotaValue(quota.value)));
@@ -76,8 +76,8 @@ pub async fn alter_quotas(
         entry.with_ops(operations)
     });
     let request = AlterClientQuotasRequest::default().with_entries(entries.collect());
-    let answer = connection.call(&request, timeout).await?;
-    let altered = answer.entries.iter().map(|entry| {
+    let response = connection.call(&request, timeout).await?;
+    let altered = response.entries.iter().map(|entry| {
         let parts = entry.entity.iter();
         let parts = parts.map(|part| (&part.entity_type, &part.entity_name));
         let outcome = outcome(entry.error_code, entry.error_message.as_ref());
@@ -94,17 +94,17 @@ pub async fn describe_scram_users(
     connection: &Connection,
     timeout: Duration,
 ) -> Result<BTreeMap<Arc<str>, Vec<&'static str>>, AdminError> {
-    // The list is empty, not null. A broker that refuses a request with a null list fails while it makes the answer, and sends
+    // The list is empty, not null. A broker that refuses a request with a null list fails while it makes the response, and sends
     // nothing.
     let request = DescribeUserScramCredentialsRequest::default().with_users(Some(Vec::new()));
-    let answer = connection.call(&request, timeout).await?;
+    let response = connection.call(&request, timeout).await?;
     granted(
         "DescribeUserScramCredentials",
         "all users",
-        answer.error_code,
-        answer.error_message.as_ref(),
+        response.error_code,
+        response.error_message.as_ref(),
     )?;
-    let users = answer.results.into_iter().map(|user| {
+    let users = response.results.into_iter().map(|user| {
         let mechanisms = user.credential_infos.iter();
         let mechanisms = mechanisms.filter_map(|info| mechanism(info.mechanism));
         let mut mechanisms: Vec<&str> = mechanisms.collect();

@@ -21,7 +21,7 @@ pub enum ReadError {
     OutOfRange {
         /// The partition.
         partition: TopicPartition,
-        /// The offset that was asked for.
+        /// The offset that was requested.
         position: i64,
         /// First offset of the log.
         log_start: i64,
@@ -42,7 +42,7 @@ pub enum ReadError {
         /// The last stable offset (read_committed) or the high watermark.
         watermark: i64,
     },
-    /// No usable answer came in time.
+    /// No usable response came in time.
     #[error("{partition}: offset {position} could not be read within {after:?}")]
     Unavailable {
         /// The partition.
@@ -89,17 +89,17 @@ pub enum ReadError {
         #[source]
         source: RecordsError,
     },
-    /// The answers do not contain the offset that was asked for.
+    /// The responses do not contain the offset that was requested.
     #[error("{partition}: the broker's answers do not have offset {position}")]
     NoProgress {
         /// The partition.
         partition: TopicPartition,
-        /// The offset that was asked for.
+        /// The offset that was requested.
         position: i64,
     },
 }
 
-/// An error that may pass: the next try may succeed.
+/// An error that is retriable: the next try may succeed.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum TransientError {
@@ -118,13 +118,13 @@ pub enum TransientError {
     /// Metadata did not arrive in time.
     #[error("the cluster does not name the leader of the partition")]
     MetadataLate,
-    /// The broker answered with an error that passes.
+    /// The broker answered with an retriable error.
     #[error("{0}")]
     Refused(ErrorCode),
-    /// The answer does not contain the partition. Brokers send such answers when they throttle us.
+    /// The response does not contain the partition. Brokers send such responses when they throttle us.
     #[error("the broker's answer does not contain the partition")]
     LeftOut,
-    /// The log has records there, but the answers hold none. The broker's tiered storage may be late.
+    /// The log has records there, but the responses hold none. The broker's tiered storage may be late.
     #[error(
         "the broker has offsets up to {watermark}, but its answers hold no batch from there on"
     )]
@@ -134,7 +134,7 @@ pub enum TransientError {
     },
 }
 
-/// True for errors that pass after a moment, or at another broker.
+/// True for errors that are retriable after a moment, or at another broker.
 pub fn may_pass(code: ErrorCode) -> bool {
     [
         ErrorCode::NOT_LEADER_OR_FOLLOWER,
@@ -160,7 +160,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_errors_that_pass_are_asked_again() {
+    fn only_retriable_errors_are_retried() {
         for (code, passes) in [
             (ErrorCode::NOT_LEADER_OR_FOLLOWER, true),
             (ErrorCode::FENCED_LEADER_EPOCH, true),

@@ -1,8 +1,8 @@
 //! Reads the records that a consumer would see in a range of one partition, batch by batch, with the producer of each batch. Must
-//! not decide whether two logs are equal, nor hold more than one answer.
+//! not decide whether two logs are equal, nor hold more than one response.
 //!
-//! `CompletedFetch` of Kafka's consumer defines which records a read_committed consumer sees. An answer without a batch does not
-//! prove that the log has none: a broker with late tiered storage sends such an answer, without an error. Only a batch that begins
+//! `CompletedFetch` of Kafka's consumer defines which records a read_committed consumer sees. A response without a batch does not
+//! prove that the log has none: a broker with late tiered storage sends such a response, without an error. Only a batch that begins
 //! behind an offset proves that the log has nothing at this offset.
 
 use std::ops::Range;
@@ -23,18 +23,18 @@ use crate::domain::types::{
 };
 use crate::host::random::random;
 use crate::wire::api::fetch::{FetchPartition, FetchRequest, FetchTopic, PartitionData};
-use crate::wire::batch::{BatchFault, Batches, RawBatch};
+use crate::wire::batch::{BatchErrorKind, Batches, RawBatch};
 use crate::wire::error_code::ErrorCode;
 use crate::wire::records::{Record, Records, RecordsError, is_abort_marker};
 
-/// How long a broker may wait with its answer until the log has grown.
+/// How long a broker may wait with its response until the log has grown.
 const LONG_POLL: Duration = Duration::from_millis(500);
 
-/// How many answers in a row may bring no progress before the reader gives up. Such answers are damaged, cut off or about other
+/// How many responses in a row may bring no progress before the reader gives up. Such responses are damaged, cut off or about other
 /// offsets.
-const FRUITLESS_ANSWERS: u32 = 4;
+const FRUITLESS_RESPONSES: u32 = 4;
 
-/// The size of the first answer of a [sparing](VisibleReader::sparing) reader, in bytes.
+/// The size of the first response of a [sparing](VisibleReader::sparing) reader, in bytes.
 const SPARING_BYTES: i32 = 16 * 1024;
 
 /// One batch as a consumer would see it.
@@ -63,9 +63,9 @@ pub struct VisibleBatch {
 pub struct ReadOptions {
     /// The lane of the connections.
     pub lane: Lane,
-    /// The size of one answer in bytes. A larger batch comes as a whole.
+    /// The size of one response in bytes. A larger batch comes as a whole.
     pub fetch_bytes: i32,
-    /// The time limit of an answer, without the time that the broker may wait.
+    /// The time limit of a response, without the time that the broker may wait.
     pub request_timeout: Duration,
     /// The time limit of one batch in all, with leader changes, lost connections and waits for the watermark.
     pub patience: Duration,
@@ -89,25 +89,25 @@ impl ReadOptions {
     }
 }
 
-enum Setback {
-    Passing(TransientError),
-    Final(ReadError),
+enum AttemptError {
+    Retriable(TransientError),
+    Fatal(ReadError),
 }
 
-impl<T: Into<TransientError>> From<T> for Setback {
+impl<T: Into<TransientError>> From<T> for AttemptError {
     fn from(error: T) -> Self {
-        Self::Passing(error.into())
+        Self::Retriable(error.into())
     }
 }
 
 #[derive(Debug)]
-struct Answer {
+struct FetchedBatches {
     batches: Batches,
     aborted: Aborted,
     advanced: bool,
 }
 
-/// Reads a range of one partition from its leader, in order, one answer at a time.
+/// Reads a range of one partition from its leader, in order, one response at a time.
 #[derive(Debug)]
 pub struct VisibleReader {
     cluster: Cluster,
@@ -116,9 +116,9 @@ pub struct VisibleReader {
     options: ReadOptions,
     position: i64,
     end: i64,
-    answer: Option<Answer>,
+    fetched: Option<FetchedBatches>,
     fetch_bytes: i32,
-    /// The size of an answer unless a batch is larger. It doubles with each answer, up to the size in the options.
+    /// The size of a response unless a batch is larger. It doubles with each response, up to the size in the options.
     usual_bytes: i32,
     fruitless: u32,
     replica: Option<BrokerId>,
@@ -140,7 +140,7 @@ impl VisibleReader {
             options,
             position: range.start,
             end: range.end,
-            answer: None,
+            fetched: None,
             fetch_bytes: options.fetch_bytes,
             usual_bytes: options.fetch_bytes,
             fruitless: 0,
@@ -148,12 +148,12 @@ impl VisibleReader {
         }
     }
 
-    /// Begins with small answers, for a caller that often needs only a batch or two.
+    /// Begins with small responses, for a caller that often needs only a batch or two.
     pub fn sparing(self) -> Self {
         self.expecting(0)
     }
 
-    /// Begins with an answer for a range of about so many bytes. A broker fills a larger answer with batches behind the range.
+    /// Begins with a response for a range of about so many bytes. A broker fills a larger response with batches behind the range.
     pub fn expecting(mut self, bytes: usize) -> Self {
         let bytes = i32::try_from(bytes).unwrap_or(i32::MAX);
         self.usual_bytes = self.usual_bytes.min(bytes.saturating_add(SPARING_BYTES));
@@ -181,19 +181,19 @@ impl VisibleReader {
     pub async fn next(&mut self) -> Result<Option<VisibleBatch>, ReadError> {
         let deadline = Instant::now() + self.options.patience;
         while self.position < self.end {
-            let Some(answer) = &mut self.answer else {
+            let Some(fetched) = &mut self.fetched else {
                 match self.fetch(deadline).await? {
-                    Some(answer) => self.answer = Some(answer),
+                    Some(fetched) => self.fetched = Some(fetched),
                     None => self.position = self.end,
                 }
                 continue;
             };
-            match answer.batches.next() {
+            match fetched.batches.next() {
                 Some(Ok(batch)) => match self.take(&batch) {
                     Ok(None) => {}
                     Ok(Some(visible)) => return Ok(Some(visible)),
                     Err(source) => {
-                        self.answer = None;
+                        self.fetched = None;
                         return Err(ReadError::Records {
                             partition: self.partition.clone(),
                             source,
@@ -201,10 +201,10 @@ impl VisibleReader {
                     }
                 },
                 Some(Err(source)) => {
-                    self.answer = None;
+                    self.fetched = None;
                     self.fruitless = self.fruitless.saturating_add(1);
-                    let damaged = matches!(source.fault, BatchFault::Crc { .. });
-                    if !damaged || self.fruitless >= FRUITLESS_ANSWERS {
+                    let damaged = matches!(source.fault, BatchErrorKind::Crc { .. });
+                    if !damaged || self.fruitless >= FRUITLESS_RESPONSES {
                         return Err(ReadError::Batch {
                             partition: self.partition.clone(),
                             source,
@@ -212,19 +212,19 @@ impl VisibleReader {
                     }
                     debug!(partition = %self.partition, error = %source, "damaged answer, asked again");
                 }
-                None => self.end_of_answer()?,
+                None => self.end_of_response()?,
             }
         }
-        self.answer = None;
+        self.fetched = None;
         Ok(None)
     }
 
-    /// Makes the next request larger if the answer had not one whole batch.
-    fn end_of_answer(&mut self) -> Result<(), ReadError> {
-        let Some(answer) = self.answer.take() else {
+    /// Makes the next request larger if the response had not one whole batch.
+    fn end_of_response(&mut self) -> Result<(), ReadError> {
+        let Some(fetched) = self.fetched.take() else {
             return Ok(());
         };
-        if answer.advanced {
+        if fetched.advanced {
             self.usual_bytes = self
                 .usual_bytes
                 .saturating_mul(2)
@@ -233,13 +233,13 @@ impl VisibleReader {
             return Ok(());
         }
         self.fruitless = self.fruitless.saturating_add(1);
-        if self.fruitless >= FRUITLESS_ANSWERS {
+        if self.fruitless >= FRUITLESS_RESPONSES {
             return Err(ReadError::NoProgress {
                 partition: self.partition.clone(),
                 position: self.position,
             });
         }
-        if let Some(cut_off) = answer.batches.cut_off() {
+        if let Some(cut_off) = fetched.batches.cut_off() {
             let doubled = self.fetch_bytes.saturating_mul(2);
             let wanted = cut_off
                 .wanted_bytes
@@ -252,7 +252,7 @@ impl VisibleReader {
     /// Takes the part of a batch that lies in the range; `None` if no part does.
     fn take(&mut self, batch: &RawBatch) -> Result<Option<VisibleBatch>, RecordsError> {
         let header = batch.header;
-        let Some(answer) = &mut self.answer else {
+        let Some(fetched) = &mut self.fetched else {
             return Ok(None);
         };
         let limit = self.options.max_batch_bytes;
@@ -262,11 +262,11 @@ impl VisibleReader {
             false => None,
         };
         let abort_marker = self.options.read_committed && aborts == Some(true);
-        let hidden = answer.aborted.hides(&header, abort_marker);
+        let hidden = fetched.aborted.hides(&header, abort_marker);
         if header.end_offset() <= self.position {
             return Ok(None);
         }
-        answer.advanced = true;
+        fetched.advanced = true;
         let range = self.position..self.end;
         let mut records = Vec::new();
         if !control && !hidden && header.base_offset < self.end {
@@ -295,18 +295,18 @@ impl VisibleReader {
         }))
     }
 
-    /// Gets an answer with batches; `None` if the next batch of the log begins behind the range.
-    async fn fetch(&self, deadline: Instant) -> Result<Option<Answer>, ReadError> {
+    /// Gets a response with batches; `None` if the next batch of the log begins behind the range.
+    async fn fetch(&self, deadline: Instant) -> Result<Option<FetchedBatches>, ReadError> {
         let backoff = Backoff::default();
-        let mut setbacks = 0;
+        let mut failures = 0;
         let mut wait = Duration::ZERO;
         // The batch behind the range may belong to an open transaction. A read_committed request does not return such a batch, so
         // this request reads without that limit.
-        let mut looks_behind = false;
+        let mut reads_behind = false;
         loop {
-            let asked_at = Instant::now();
-            let read_committed = self.options.read_committed && !looks_behind;
-            let error = match self.ask(wait, deadline, read_committed).await {
+            let sent_at = Instant::now();
+            let read_committed = self.options.read_committed && !reads_behind;
+            let error = match self.send(wait, deadline, read_committed).await {
                 Ok(data) => {
                     let watermark = if self.options.read_committed {
                         data.last_stable_offset
@@ -315,7 +315,7 @@ impl VisibleReader {
                     };
                     let is_open = data.high_watermark > data.last_stable_offset;
                     let records = data.records.unwrap_or_default();
-                    if looks_behind {
+                    if reads_behind {
                         let first = Batches::new(records, self.options.max_batch_bytes).next();
                         if let Some(Ok(first)) = first
                             && first.header.base_offset >= self.end
@@ -327,7 +327,7 @@ impl VisibleReader {
                             .aborted_transactions
                             .filter(|_| self.options.read_committed)
                             .unwrap_or_default();
-                        return Ok(Some(Answer {
+                        return Ok(Some(FetchedBatches {
                             batches: Batches::new(records, self.options.max_batch_bytes),
                             aborted: Aborted::new(
                                 aborted
@@ -338,8 +338,8 @@ impl VisibleReader {
                         }));
                     }
                     let is_readable = watermark >= self.end;
-                    looks_behind =
-                        self.options.read_committed && !looks_behind && is_open && is_readable;
+                    reads_behind =
+                        self.options.read_committed && !reads_behind && is_open && is_readable;
                     let left = deadline.saturating_duration_since(Instant::now());
                     if left.is_zero() {
                         let (partition, position) = (self.partition.clone(), self.position);
@@ -360,21 +360,21 @@ impl VisibleReader {
                     }
                     if !wait.is_zero() {
                         // Some brokers answer at once instead of waiting. This pause prevents a tight loop.
-                        sleep_until((asked_at + backoff.first).min(deadline)).await;
+                        sleep_until((sent_at + backoff.first).min(deadline)).await;
                     }
                     wait = LONG_POLL.min(left);
                     continue;
                 }
-                Err(Setback::Final(error)) => return Err(error),
-                Err(Setback::Passing(error)) => error,
+                Err(AttemptError::Fatal(error)) => return Err(error),
+                Err(AttemptError::Retriable(error)) => error,
             };
             let error = match error {
                 TransientError::LeftOut => error,
                 other => self.refresh(deadline).await?.unwrap_or(other),
             };
             debug!(partition = %self.partition, position = self.position, %error, "not read yet");
-            let pause = backoff.pause(setbacks, random());
-            setbacks = setbacks.saturating_add(1);
+            let pause = backoff.pause(failures, random());
+            failures = failures.saturating_add(1);
             if Instant::now() + pause >= deadline {
                 return Err(ReadError::Unavailable {
                     partition: self.partition.clone(),
@@ -405,16 +405,16 @@ impl VisibleReader {
     }
 
     /// Sends one Fetch for this partition alone, without a session.
-    async fn ask(
+    async fn send(
         &self,
         wait: Duration,
         deadline: Instant,
         read_committed: bool,
-    ) -> Result<PartitionData, Setback> {
+    ) -> Result<PartitionData, AttemptError> {
         let (leader, current_leader_epoch) = self
             .cluster
             .leader(&self.partition)
-            .ok_or(Setback::Passing(TransientError::NoLeader))?;
+            .ok_or(AttemptError::Retriable(TransientError::NoLeader))?;
         let broker = self.replica.unwrap_or(leader);
         let connecting = self.cluster.broker(broker, self.options.lane);
         let connection = connecting.await.map_err(TransientError::Connect)?;
@@ -444,7 +444,7 @@ impl VisibleReader {
             .enqueue_fetch(&request, self.topic_id.is_zero(), timeout)
             .await
             .map_err(TransientError::from)?;
-        self.judge(response.error_code)?;
+        self.check(response.error_code)?;
         let ours = response.responses.into_iter().filter(|topic| {
             topic.topic == self.partition.topic
                 || (!topic.topic_id.is_zero() && topic.topic_id == self.topic_id)
@@ -452,19 +452,21 @@ impl VisibleReader {
         let data = ours
             .flat_map(|topic| topic.partitions)
             .find(|data| data.partition_index == self.partition.partition)
-            .ok_or(Setback::Passing(TransientError::LeftOut))?;
+            .ok_or(AttemptError::Retriable(TransientError::LeftOut))?;
         if data.error_code == ErrorCode::OFFSET_OUT_OF_RANGE {
             return Err(self.out_of_range(&connection, current_leader_epoch).await);
         }
-        self.judge(data.error_code)?;
+        self.check(data.error_code)?;
         Ok(data)
     }
 
-    fn judge(&self, code: ErrorCode) -> Result<(), Setback> {
+    fn check(&self, code: ErrorCode) -> Result<(), AttemptError> {
         match code.ok() {
             Ok(()) => Ok(()),
-            Err(code) if may_pass(code) => Err(Setback::Passing(TransientError::Refused(code))),
-            Err(code) => Err(Setback::Final(ReadError::Refused {
+            Err(code) if may_pass(code) => {
+                Err(AttemptError::Retriable(TransientError::Refused(code)))
+            }
+            Err(code) => Err(AttemptError::Fatal(ReadError::Refused {
                 partition: self.partition.clone(),
                 position: self.position,
                 code,
@@ -472,8 +474,8 @@ impl VisibleReader {
         }
     }
 
-    /// Asks for the ends of the log, which the refusal of an offset does not contain.
-    async fn out_of_range(&self, connection: &Connection, epoch: LeaderEpoch) -> Setback {
+    /// Requests the ends of the log, which the refusal of an offset does not contain.
+    async fn out_of_range(&self, connection: &Connection, epoch: LeaderEpoch) -> AttemptError {
         let mut ends = [0; 2];
         for (end, kind) in ends
             .iter_mut()
@@ -482,16 +484,18 @@ impl VisibleReader {
             let part = (&self.partition, epoch);
             match list_offset(connection, kind, part, self.options.request_timeout).await {
                 Ok(Ok(offset)) => *end = offset,
-                Ok(Err(_)) => return Setback::Passing(TransientError::LeftOut),
+                Ok(Err(_)) => return AttemptError::Retriable(TransientError::LeftOut),
                 Err(error) => return error.into(),
             }
         }
         let [log_start, high_watermark] = ends;
         if (log_start..=high_watermark).contains(&self.position) {
             // The offset was out of range for a moment, while the leader changed.
-            return Setback::Passing(TransientError::Refused(ErrorCode::OFFSET_OUT_OF_RANGE));
+            return AttemptError::Retriable(TransientError::Refused(
+                ErrorCode::OFFSET_OUT_OF_RANGE,
+            ));
         }
-        Setback::Final(ReadError::OutOfRange {
+        AttemptError::Fatal(ReadError::OutOfRange {
             partition: self.partition.clone(),
             position: self.position,
             log_start,

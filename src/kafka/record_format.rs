@@ -55,7 +55,7 @@ fn content(bytes: Option<&Bytes>) -> String {
     let printable = std::str::from_utf8(bytes)
         .ok()
         .filter(|text| !text.chars().any(char::is_control));
-    let mut words = match printable {
+    let mut message = match printable {
         Some(text) => match text.char_indices().nth(SHOWN_CHARS) {
             None => return format!("{text:?}"),
             Some((cut, _)) => format!("{:?}...", text.get(..cut).unwrap_or_default()),
@@ -73,18 +73,18 @@ fn content(bytes: Option<&Bytes>) -> String {
         }
     };
     write!(
-        words,
+        message,
         " ({} bytes, CRC {:08x})",
         bytes.len(),
         crc32c::crc32c(bytes)
     )
     .ok();
-    words
+    message
 }
 
 /// Shortens a text of another program to `most_chars`, and removes control characters.
-pub(super) fn printable(words: &str, most_chars: usize) -> String {
-    words
+pub(super) fn printable(message: &str, most_chars: usize) -> String {
+    message
         .chars()
         .filter(|c| !c.is_control())
         .take(most_chars)
@@ -129,8 +129,8 @@ mod tests {
     }
 
     #[test]
-    fn records_are_described_in_short_words() {
-        for (key, value, words) in [
+    fn records_are_described_briefly() {
+        for (key, value, message) in [
             (None, None, "key null, value null"),
             (
                 Some(&b""[..]),
@@ -154,7 +154,7 @@ mod tests {
             ),
         ] {
             let found = describe(&record(key, value));
-            assert!(found.contains(words), "{found}");
+            assert!(found.contains(message), "{found}");
             assert!(found.ends_with(", timestamp 1000, 0 headers"), "{found}");
         }
     }

@@ -33,13 +33,13 @@ pub async fn fetch_share_offsets(
     groups: &[Arc<str>],
     timeout: Duration,
 ) -> Result<Vec<(Arc<str>, GroupOffsets)>, RequestError> {
-    let asked = groups.iter().map(|group| {
-        let asked = DescribeShareGroupOffsetsRequestGroup::default().with_group_id(text(group));
-        asked.with_topics(None)
+    let requested = groups.iter().map(|group| {
+        let requested = DescribeShareGroupOffsetsRequestGroup::default().with_group_id(text(group));
+        requested.with_topics(None)
     });
-    let request = DescribeShareGroupOffsetsRequest::default().with_groups(asked.collect());
-    let answer = connection.call(&request, timeout).await?;
-    let groups = answer.groups.into_iter().map(|group| {
+    let request = DescribeShareGroupOffsetsRequest::default().with_groups(requested.collect());
+    let response = connection.call(&request, timeout).await?;
+    let groups = response.groups.into_iter().map(|group| {
         let offsets = match ErrorCode(group.error_code) {
             ErrorCode::NONE => offsets(group.topics),
             ErrorCode::GROUP_ID_NOT_FOUND => Ok(BTreeMap::new()),
@@ -97,18 +97,18 @@ pub async fn alter_share_offsets(
         topic.with_partitions(partitions)
     });
     let request = AlterShareGroupOffsetsRequest::default().with_group_id(text(group));
-    let answer = connection
+    let response = connection
         .call(&request.with_topics(topics), timeout)
         .await?;
-    if let Err(code) = ErrorCode(answer.error_code).ok() {
+    if let Err(code) = ErrorCode(response.error_code).ok() {
         return Ok(offsets.keys().map(|name| (name.clone(), code)).collect());
     }
-    let answered = answer.responses.into_iter().flat_map(|topic| {
+    let results = response.responses.into_iter().flat_map(|topic| {
         let name: Arc<str> = topic.topic_name.as_str().into();
         topic.partitions.into_iter().map(move |partition| {
             let place = TopicPartition::of(&name, partition.partition_index);
             (place, ErrorCode(partition.error_code))
         })
     });
-    Ok(answered.collect())
+    Ok(results.collect())
 }

@@ -233,7 +233,7 @@ mod tests {
     }
 
     #[test]
-    fn a_key_that_cannot_be_read_is_told_how_to_convert() {
+    fn the_error_of_an_unreadable_key_shows_how_to_convert_it() {
         for name in ["pbes1.pem", "openssl-1.pem"] {
             let said = read(name, Some("secret")).unwrap_err();
             assert!(said.contains("openssl pkcs8 -topk8"), "{said}");

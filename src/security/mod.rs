@@ -2,7 +2,7 @@
 //! and as server. Limits the open connections of a port and of each address. Must not know Kafka, log in anywhere or open ports.
 
 mod certificate;
-mod places;
+mod connection_limit;
 mod secret;
 mod tls;
 mod trusted;
@@ -10,8 +10,15 @@ mod users;
 mod watched;
 
 pub use self::certificate::CertificateFacts;
-pub use self::places::{NoPlace, Place, Places};
+pub use self::connection_limit::{ConnectionLimit, ConnectionLimitError, ConnectionPermit};
 pub use self::secret::{Secret, SecretError, read_secret};
-pub use self::tls::{TlsClient, TlsFault, TlsServer, Told};
+pub use self::tls::{CertificateCallback, TlsClient, TlsError, TlsServer};
 pub use self::users::{Role, Roles, User, Users, UsersError};
-pub use self::watched::{FileFault, Watched};
+pub use self::watched::{FileError, Watched};
+
+renamed!(TlsFault = TlsError);
+renamed!(FileFault = FileError);
+renamed!(Told = CertificateCallback);
+renamed!(Places = ConnectionLimit);
+renamed!(Place = ConnectionPermit);
+renamed!(NoPlace = ConnectionLimitError);

@@ -17,19 +17,19 @@ use tokio_rustls::{TlsAcceptor, TlsConnector, client, server};
 
 use super::certificate::{CertificateFacts, read_certificates, read_key};
 use super::trusted::Trusted;
-use super::watched::{FileFault, Watched};
+use super::watched::{FileError, Watched};
 use crate::config::{ClientTls, Identity, SecretSource, ServerTls};
 
 /// A callback that receives the name and the expiry date of our own certificate, each time it is read.
-pub type Told = Arc<dyn Fn(&CertificateFacts) + Send + Sync>;
+pub type CertificateCallback = Arc<dyn Fn(&CertificateFacts) + Send + Sync>;
 
 /// Why there is no TLS connection.
 #[derive(Clone, Debug, thiserror::Error)]
 #[non_exhaustive]
-pub enum TlsFault {
+pub enum TlsError {
     /// Our certificate or key files cannot be used.
     #[error("the files for TLS cannot be used: {0}")]
-    Files(FileFault),
+    Files(FileError),
     /// The host is neither a name nor an address, so no certificate can match it.
     #[error("{host:?} is neither a host name nor an address, so that no certificate can be for it")]
     Host {
@@ -66,7 +66,7 @@ pub enum TlsFault {
     Io(Arc<io::Error>),
 }
 
-impl TlsFault {
+impl TlsError {
     /// `shown` is true if we have a certificate to show. Without one, a refusal may mean that the server requires it.
     fn of(error: io::Error, shown: bool) -> Self {
         match error.get_ref().and_then(|inner| inner.downcast_ref()) {
@@ -84,18 +84,18 @@ impl TlsFault {
         match error {
             rustls::Error::InvalidMessage(_) => Self::NotTls,
             rustls::Error::InvalidCertificate(verdict) => Self::Certificate {
-                why: verdict_words(verdict),
+                why: certificate_message(verdict),
             },
             rustls::Error::AlertReceived(alert) => Self::Refused {
                 alert: format!("{alert:?}"),
-                why: alert_words(*alert, shown),
+                why: alert_message(*alert, shown),
             },
             other => Self::Handshake(other.to_string()),
         }
     }
 }
 
-fn verdict_words(verdict: &Verdict) -> String {
+fn certificate_message(verdict: &Verdict) -> String {
     match verdict {
         Verdict::Expired | Verdict::ExpiredContext { .. } => {
             "has expired: renew it there, or look at this machine's clock".to_owned()
@@ -126,7 +126,7 @@ fn verdict_words(verdict: &Verdict) -> String {
     }
 }
 
-fn alert_words(alert: AlertDescription, shown: bool) -> &'static str {
+fn alert_message(alert: AlertDescription, shown: bool) -> &'static str {
     match alert {
         // Java sends `BadCertificate` where other servers send `CertificateRequired`.
         AlertDescription::CertificateRequired | AlertDescription::BadCertificate if !shown => {
@@ -160,7 +160,7 @@ pub struct TlsClient {
 
 impl TlsClient {
     /// `whose` names the connections in the log. Reads no file before the first connection.
-    pub fn new(whose: &str, tls: &ClientTls, told: Told) -> Self {
+    pub fn new(whose: &str, tls: &ClientTls, on_read: CertificateCallback) -> Self {
         let mut files: Vec<PathBuf> = tls.ca_file.iter().cloned().collect();
         files.extend(tls.identity.iter().flat_map(identity_files));
         let shows_certificate = tls.identity.is_some();
@@ -169,7 +169,7 @@ impl TlsClient {
         Self {
             shows_certificate,
             config: Arc::new(Watched::new(&what, files, move || {
-                client_config(&tls, &told)
+                client_config(&tls, &on_read)
             })),
         }
     }
@@ -178,26 +178,26 @@ impl TlsClient {
     /// check off. Has no deadline of its own.
     ///
     /// # Errors
-    /// See [`TlsFault`].
-    pub async fn connect<S>(&self, host: &str, stream: S) -> Result<client::TlsStream<S>, TlsFault>
+    /// See [`TlsError`].
+    pub async fn connect<S>(&self, host: &str, stream: S) -> Result<client::TlsStream<S>, TlsError>
     where
         S: AsyncRead + AsyncWrite + Unpin,
     {
-        let config = self.config.current().await.map_err(TlsFault::Files)?;
-        let name = ServerName::try_from(host.to_owned()).map_err(|_| TlsFault::Host {
+        let config = self.config.current().await.map_err(TlsError::Files)?;
+        let name = ServerName::try_from(host.to_owned()).map_err(|_| TlsError::Host {
             host: host.to_owned(),
         })?;
         TlsConnector::from(config)
             .connect(name, stream)
             .await
-            .map_err(|error| TlsFault::of(error, self.shows_certificate))
+            .map_err(|error| TlsError::of(error, self.shows_certificate))
     }
 
     /// Explains an error of one of our TLS streams after the handshake; `None` if TLS did not cause it. With TLS 1.3 a server
     /// refuses our certificate only after the handshake.
-    pub fn later(&self, error: &io::Error) -> Option<TlsFault> {
+    pub fn later(&self, error: &io::Error) -> Option<TlsError> {
         let inner = error.get_ref()?.downcast_ref()?;
-        Some(TlsFault::of_rustls(inner, self.shows_certificate))
+        Some(TlsError::of_rustls(inner, self.shows_certificate))
     }
 }
 
@@ -212,28 +212,32 @@ impl TlsServer {
     ///
     /// # Errors
     /// If the files cannot be used now. If a later change breaks them, the old files stay in force.
-    pub fn new(whose: &str, tls: &ServerTls, told: Told) -> Result<Self, FileFault> {
+    pub fn new(
+        whose: &str,
+        tls: &ServerTls,
+        on_read: CertificateCallback,
+    ) -> Result<Self, FileError> {
         let mut files = identity_files(&tls.identity);
         files.extend(tls.client_ca_file.iter().cloned());
         let tls = tls.clone();
         let what = format!("certificates of the {whose}");
-        let config = Watched::open(&what, files, move || server_config(&tls, &told))?;
+        let config = Watched::open(&what, files, move || server_config(&tls, &on_read))?;
         Ok(Self { config })
     }
 
     /// Makes a TLS stream over a connection of a client. Has no deadline of its own.
     ///
     /// # Errors
-    /// See [`TlsFault`].
-    pub async fn accept<S>(&self, stream: S) -> Result<server::TlsStream<S>, TlsFault>
+    /// See [`TlsError`].
+    pub async fn accept<S>(&self, stream: S) -> Result<server::TlsStream<S>, TlsError>
     where
         S: AsyncRead + AsyncWrite + Unpin,
     {
-        let config = self.config.current().await.map_err(TlsFault::Files)?;
+        let config = self.config.current().await.map_err(TlsError::Files)?;
         TlsAcceptor::from(config)
             .accept(stream)
             .await
-            .map_err(|error| TlsFault::of(error, true))
+            .map_err(|error| TlsError::of(error, true))
     }
 
     /// The name and the expiry date in the certificate that the client showed; `None` if it showed none.
@@ -259,17 +263,20 @@ fn provider() -> Arc<CryptoProvider> {
     Arc::new(rustls::crypto::ring::default_provider())
 }
 
-fn client_config(tls: &ClientTls, told: &Told) -> Result<ClientConfig, FileFault> {
+fn client_config(
+    tls: &ClientTls,
+    on_read: &CertificateCallback,
+) -> Result<ClientConfig, FileError> {
     let (roots, listed) = match &tls.ca_file {
         Some(path) => roots_of(path)?,
         None => (system_roots()?, Vec::new()),
     };
     let authorities = WebPkiServerVerifier::builder_with_provider(Arc::new(roots), provider())
         .build()
-        .map_err(|error| FileFault::new(&error))?;
+        .map_err(|error| FileError::new(&error))?;
     let builder = ClientConfig::builder_with_provider(provider())
         .with_safe_default_protocol_versions()
-        .map_err(|error| FileFault::new(&error))?
+        .map_err(|error| FileError::new(&error))?
         .dangerous()
         .with_custom_certificate_verifier(Arc::new(Trusted {
             authorities,
@@ -279,16 +286,19 @@ fn client_config(tls: &ClientTls, told: &Told) -> Result<ClientConfig, FileFault
     let Some(identity) = &tls.identity else {
         return Ok(builder.with_no_client_auth());
     };
-    let (chain, key) = read_identity(identity, told)?;
+    let (chain, key) = read_identity(identity, on_read)?;
     builder
         .with_client_auth_cert(chain, key)
         .map_err(|error| mismatch(identity, &error))
 }
 
-fn server_config(tls: &ServerTls, told: &Told) -> Result<ServerConfig, FileFault> {
+fn server_config(
+    tls: &ServerTls,
+    on_read: &CertificateCallback,
+) -> Result<ServerConfig, FileError> {
     let builder = ServerConfig::builder_with_provider(provider())
         .with_safe_default_protocol_versions()
-        .map_err(|error| FileFault::new(&error))?;
+        .map_err(|error| FileError::new(&error))?;
     let builder = match &tls.client_ca_file {
         None => builder.with_no_client_auth(),
         Some(path) => {
@@ -296,11 +306,11 @@ fn server_config(tls: &ServerTls, told: &Told) -> Result<ServerConfig, FileFault
             let roots = Arc::new(roots);
             let verifier = WebPkiClientVerifier::builder_with_provider(roots, provider())
                 .build()
-                .map_err(|error| FileFault::new(&error))?;
+                .map_err(|error| FileError::new(&error))?;
             builder.with_client_cert_verifier(verifier)
         }
     };
-    let (chain, key) = read_identity(&tls.identity, told)?;
+    let (chain, key) = read_identity(&tls.identity, on_read)?;
     builder
         .with_single_cert(chain, key)
         .map_err(|error| mismatch(&tls.identity, &error))
@@ -311,17 +321,17 @@ type Chain = (
     rustls::pki_types::PrivateKeyDer<'static>,
 );
 
-fn read_identity(identity: &Identity, told: &Told) -> Result<Chain, FileFault> {
-    let chain = read_certificates(&identity.cert_file).map_err(|error| FileFault::new(&error))?;
-    let key = read_key(identity).map_err(|error| FileFault::new(&error))?;
+fn read_identity(identity: &Identity, on_read: &CertificateCallback) -> Result<Chain, FileError> {
+    let chain = read_certificates(&identity.cert_file).map_err(|error| FileError::new(&error))?;
+    let key = read_key(identity).map_err(|error| FileError::new(&error))?;
     if let Some(facts) = chain.first().and_then(CertificateFacts::of) {
-        told(&facts);
+        on_read(&facts);
     }
     Ok((chain, key))
 }
 
-fn mismatch(identity: &Identity, error: &rustls::Error) -> FileFault {
-    FileFault {
+fn mismatch(identity: &Identity, error: &rustls::Error) -> FileError {
+    FileError {
         message: format!(
             "the certificate in {} and the key in {} do not belong together: {error}",
             identity.cert_file.display(),
@@ -332,11 +342,11 @@ fn mismatch(identity: &Identity, error: &rustls::Error) -> FileFault {
 }
 
 /// Reads the certificates of a file, once as trusted authorities and once as they are in the file.
-fn roots_of(path: &Path) -> Result<(RootCertStore, Vec<CertificateDer<'static>>), FileFault> {
+fn roots_of(path: &Path) -> Result<(RootCertStore, Vec<CertificateDer<'static>>), FileError> {
     let mut roots = RootCertStore::empty();
-    let listed = read_certificates(path).map_err(|error| FileFault::new(&error))?;
+    let listed = read_certificates(path).map_err(|error| FileError::new(&error))?;
     for certificate in &listed {
-        roots.add(certificate.clone()).map_err(|error| FileFault {
+        roots.add(certificate.clone()).map_err(|error| FileError {
             message: format!(
                 "{} has a certificate that cannot be an authority's: {error}",
                 path.display()
@@ -347,12 +357,12 @@ fn roots_of(path: &Path) -> Result<(RootCertStore, Vec<CertificateDer<'static>>)
     Ok((roots, listed))
 }
 
-fn system_roots() -> Result<RootCertStore, FileFault> {
+fn system_roots() -> Result<RootCertStore, FileError> {
     let mut roots = RootCertStore::empty();
     let found = rustls_native_certs::load_native_certs();
     let (good, _) = roots.add_parsable_certificates(found.certs);
     if good == 0 {
-        return Err(FileFault {
+        return Err(FileError {
             message: "this system has no certificates of authorities: set ca_file".into(),
         });
     }

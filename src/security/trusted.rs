@@ -21,7 +21,7 @@ pub(super) struct Trusted {
 }
 
 /// Accepts a listed certificate for the host names in it, while it is valid.
-fn judge_listed(
+fn check_listed(
     certificate: &CertificateDer<'_>,
     host: &ServerName<'_>,
     now: UnixTime,
@@ -57,7 +57,7 @@ impl ServerCertVerifier for Trusted {
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
         let verdict = if self.listed.contains(end_entity) {
-            judge_listed(end_entity, server_name, now).map(|()| ServerCertVerified::assertion())
+            check_listed(end_entity, server_name, now).map(|()| ServerCertVerified::assertion())
         } else {
             self.authorities.verify_server_cert(
                 end_entity,

@@ -10,7 +10,7 @@ use serde::Deserialize;
 use zeroize::Zeroizing;
 
 use super::secret::read_file;
-use super::watched::{FileFault, Watched};
+use super::watched::{FileError, Watched};
 use crate::config::decode;
 use crate::wire::sasl::{Iterations, ScramCredential, ScramHash};
 
@@ -170,10 +170,10 @@ impl Users {
     ///
     /// # Errors
     /// If the file cannot be used now. If a later change breaks it, the old users stay in force.
-    pub fn open(path: &Path) -> Result<Arc<Watched<Self>>, FileFault> {
+    pub fn open(path: &Path) -> Result<Arc<Watched<Self>>, FileError> {
         let file = path.to_owned();
         Watched::open("users file", vec![path.to_owned()], move || {
-            Self::load(&file).map_err(|error| FileFault::new(&error))
+            Self::load(&file).map_err(|error| FileError::new(&error))
         })
     }
 
@@ -259,7 +259,7 @@ mod tests {
     use crate::wire::sasl::SALT_BYTES;
 
     #[test]
-    fn a_file_of_users_says_who_may_do_what() {
+    fn a_file_of_users_gives_roles() {
         let iterations = Iterations::new(4_096).unwrap();
         let credential =
             ScramCredential::derive(ScramHash::Sha512, "hunter2", [7; SALT_BYTES], iterations)
@@ -278,7 +278,7 @@ mod tests {
     }
 
     #[test]
-    fn a_fault_is_named_with_its_place_and_without_what_is_secret() {
+    fn an_error_has_its_position_and_no_secret() {
         for (text, wanted) in [
             ("[alice]\nroles = []\n", "user \"alice\" has no roles"),
             (

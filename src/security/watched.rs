@@ -14,12 +14,12 @@ use crate::domain::error_chain::chain;
 /// Why a set of files cannot be used.
 #[derive(Clone, Debug, thiserror::Error)]
 #[error("{message}")]
-pub struct FileFault {
+pub struct FileError {
     /// The message: which file, what was found, and what is expected.
     pub message: Arc<str>,
 }
 
-impl FileFault {
+impl FileError {
     /// A fault with the message of an error and of its causes.
     pub fn new(error: &(dyn std::error::Error + 'static)) -> Self {
         Self {
@@ -50,7 +50,7 @@ fn stamp(path: &PathBuf) -> Result<Stamp, io::ErrorKind> {
 }
 
 type Stamps = Vec<Result<Stamp, io::ErrorKind>>;
-type Build<T> = Box<dyn Fn() -> Result<T, FileFault> + Send + Sync>;
+type Build<T> = Box<dyn Fn() -> Result<T, FileError> + Send + Sync>;
 
 /// A value that is built again when its files change.
 pub struct Watched<T> {
@@ -58,7 +58,7 @@ pub struct Watched<T> {
     files: Vec<PathBuf>,
     build: Build<T>,
     /// The stamps of the files at the last build, and the fault of that build. A caller keeps it locked while it reads the files.
-    read: Mutex<(Option<Stamps>, Option<FileFault>)>,
+    read: Mutex<(Option<Stamps>, Option<FileError>)>,
     built: RwLock<Option<Arc<T>>>,
 }
 
@@ -76,7 +76,7 @@ impl<T: Send + Sync + 'static> Watched<T> {
     pub fn new(
         what: &str,
         files: Vec<PathBuf>,
-        build: impl Fn() -> Result<T, FileFault> + Send + Sync + 'static,
+        build: impl Fn() -> Result<T, FileError> + Send + Sync + 'static,
     ) -> Self {
         Self {
             what: what.into(),
@@ -94,8 +94,8 @@ impl<T: Send + Sync + 'static> Watched<T> {
     pub fn open(
         what: &str,
         files: Vec<PathBuf>,
-        build: impl Fn() -> Result<T, FileFault> + Send + Sync + 'static,
-    ) -> Result<Arc<Self>, FileFault> {
+        build: impl Fn() -> Result<T, FileError> + Send + Sync + 'static,
+    ) -> Result<Arc<Self>, FileError> {
         let watched = Self::new(what, files, build);
         watched.read()?;
         Ok(Arc::new(watched))
@@ -106,7 +106,7 @@ impl<T: Send + Sync + 'static> Watched<T> {
     ///
     /// # Errors
     /// The fault of the files, if there is no good value yet.
-    pub fn read(&self) -> Result<Arc<T>, FileFault> {
+    pub fn read(&self) -> Result<Arc<T>, FileError> {
         let mut read = self.read.lock().unwrap_or_else(PoisonError::into_inner);
         let (known, fault) = &mut *read;
         let stamps: Stamps = self.files.iter().map(stamp).collect();
@@ -123,10 +123,10 @@ impl<T: Send + Sync + 'static> Watched<T> {
                     *fault = None;
                 }
                 Err(found) => {
-                    let is_news = fault
+                    let is_new = fault
                         .as_ref()
                         .is_none_or(|known| known.message != found.message);
-                    if is_news && self.last().is_some() {
+                    if is_new && self.last().is_some() {
                         warn!(
                             what = %self.what, fault = %found,
                             "files have changed, but truemirror cannot use them: the old content stays in use"
@@ -138,7 +138,7 @@ impl<T: Send + Sync + 'static> Watched<T> {
             *known = Some(stamps);
         }
         self.last().ok_or_else(|| {
-            fault.clone().unwrap_or_else(|| FileFault {
+            fault.clone().unwrap_or_else(|| FileError {
                 message: "never read".into(),
             })
         })
@@ -154,11 +154,11 @@ impl<T: Send + Sync + 'static> Watched<T> {
     ///
     /// # Errors
     /// See [`Self::read`].
-    pub async fn current(self: &Arc<Self>) -> Result<Arc<T>, FileFault> {
+    pub async fn current(self: &Arc<Self>) -> Result<Arc<T>, FileError> {
         let this = Arc::clone(self);
         tokio::task::spawn_blocking(move || this.read())
             .await
-            .unwrap_or_else(|error| Err(FileFault::new(&error)))
+            .unwrap_or_else(|error| Err(FileError::new(&error)))
     }
 }
 
@@ -172,10 +172,10 @@ mod tests {
         let path = dir.path().join("number");
         let file = path.clone();
         let watched = Watched::new("a number", vec![path.clone()], move || {
-            let text = std::fs::read_to_string(&file).map_err(|error| FileFault::new(&error))?;
+            let text = std::fs::read_to_string(&file).map_err(|error| FileError::new(&error))?;
             text.trim()
                 .parse::<u32>()
-                .map_err(|error| FileFault::new(&error))
+                .map_err(|error| FileError::new(&error))
         });
         assert!(watched.read().is_err());
         std::fs::write(&path, "1").unwrap();
@@ -194,11 +194,11 @@ mod tests {
     }
 
     #[test]
-    fn what_failed_for_another_reason_than_the_files_is_tried_again() {
+    fn a_failure_that_is_not_about_the_files_is_retried() {
         let tries = std::sync::atomic::AtomicU32::new(0);
         let watched = Watched::new("a number", Vec::new(), move || {
             match tries.fetch_add(1, std::sync::atomic::Ordering::Relaxed) {
-                0 => Err(FileFault::new(&io::Error::other("too many open files"))),
+                0 => Err(FileError::new(&io::Error::other("too many open files"))),
                 tries => Ok(tries),
             }
         });

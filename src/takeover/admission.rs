@@ -1,6 +1,6 @@
 //! Lets the real brokers in as they let each other in: with TLS, with a login, or with both. Must not answer a fetch.
 //!
-//! A wrong login gets no answer. A client that comes here by mistake would take a refusal for final, but retries after a closed connection.
+//! A wrong login gets no response. A client that comes here by mistake would take a refusal for final, but retries after a closed connection.
 
 use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -13,13 +13,13 @@ use tokio::sync::Semaphore;
 use tokio::task::spawn_blocking;
 use tokio::time::{sleep, timeout};
 
+use super::cluster_info::BrokerListener;
+use super::error::TakeoverError;
 use super::peer::Peer;
-use super::surroundings::BrokerListener;
-use super::trouble::Trouble;
 use crate::config;
 use crate::domain::error_chain::chain;
 use crate::host::Stream;
-use crate::security::{TlsFault, TlsServer, read_secret};
+use crate::security::{TlsError, TlsServer, read_secret};
 use crate::wire::api::api_versions::{ApiVersion, ApiVersionsRequest, ApiVersionsResponse};
 use crate::wire::api::sasl::{
     AuthBytes, SaslAuthenticateRequest, SaslAuthenticateResponse, SaslHandshakeRequest,
@@ -52,7 +52,7 @@ impl Admission {
     pub(super) async fn new(
         config: &config::Takeover,
         listener: &BrokerListener,
-    ) -> Result<Self, Trouble> {
+    ) -> Result<Self, TakeoverError> {
         const WHAT: &str = "cannot read the files of [destination.takeover]";
         if !listener.has_tls && listener.mechanism.is_none() {
             return Ok(Self::default());
@@ -63,9 +63,9 @@ impl Admission {
             spawn_blocking(move || Self::read(&config, &listener)),
         )
         .await
-        .map_err(|error| Trouble::passing(WHAT, &error))?
-        .map_err(|error| Trouble::passing(WHAT, &error))?
-        .map_err(Trouble::Refused)
+        .map_err(|error| TakeoverError::retriable(WHAT, &error))?
+        .map_err(|error| TakeoverError::retriable(WHAT, &error))?
+        .map_err(TakeoverError::Refused)
     }
 
     fn read(config: &config::Takeover, listener: &BrokerListener) -> Result<Self, String> {
@@ -106,8 +106,8 @@ impl Admission {
     }
 
     /// The wrong certificate or login, if it has kept all brokers out. Another try would end in the same way.
-    pub(super) fn obstacle(&self) -> Option<Trouble> {
-        let refusal = self.refusal.get().cloned().map(Trouble::Refused);
+    pub(super) fn last_error(&self) -> Option<TakeoverError> {
+        let refusal = self.refusal.get().cloned().map(TakeoverError::Refused);
         refusal.filter(|_| !self.has_admitted.load(Ordering::Relaxed))
     }
 
@@ -117,12 +117,12 @@ impl Admission {
             None => Peer::new(stream),
             Some(tls) => match timeout(LIMIT, Box::pin(tls.accept(stream))).await? {
                 Ok(stream) => Peer::new(stream),
-                Err(fault @ (TlsFault::Closed | TlsFault::Io(_) | TlsFault::NotTls)) => {
-                    return Err(io::Error::other(fault));
+                Err(error @ (TlsError::Closed | TlsError::Io(_) | TlsError::NotTls)) => {
+                    return Err(io::Error::other(error));
                 }
-                Err(fault) => {
+                Err(error) => {
                     return Err(self.refuse(format!(
-                        "TLS between the brokers and truemirror fails: {fault}; correct [destination.takeover.tls]"
+                        "TLS between the brokers and truemirror fails: {error}; correct [destination.takeover.tls]"
                     )));
                 }
             },
@@ -131,16 +131,16 @@ impl Admission {
             && !timeout(LIMIT, login.run(&mut peer)).await??
         {
             sleep(REFUSAL_PAUSE).await;
-            let words = "the brokers log in with another user or password: correct [destination.takeover.sasl]";
-            return Err(self.refuse(words.to_owned()));
+            let message = "the brokers log in with another user or password: correct [destination.takeover.sasl]";
+            return Err(self.refuse(message.to_owned()));
         }
         self.has_admitted.store(true, Ordering::Relaxed);
         Ok(peer)
     }
 
-    fn refuse(&self, words: String) -> io::Error {
-        self.refusal.get_or_init(|| words.clone());
-        io::Error::other(words)
+    fn refuse(&self, message: String) -> io::Error {
+        self.refusal.get_or_init(|| message.clone());
+        io::Error::other(message)
     }
 }
 
@@ -180,16 +180,18 @@ impl Login {
             if !self.is_password(&first.auth_bytes.0).await? {
                 return Ok(false);
             }
-            return say(peer, &header, Vec::new()).await.map(|()| true);
+            return exchange(peer, &header, Vec::new()).await.map(|()| true);
         };
         let (mut server, username) =
             ScramServer::start(hash, &first.auth_bytes.0).map_err(io::Error::other)?;
         let nonce = BASE64_STANDARD_NO_PAD.encode(rand::random::<[u8; 24]>());
         let challenge = server.challenge(&self.credential, &nonce);
-        say(peer, &header, challenge.map_err(io::Error::other)?).await?;
+        exchange(peer, &header, challenge.map_err(io::Error::other)?).await?;
         let (header, proof) = peer.request::<SaslAuthenticateRequest>().await?;
         match server.verify(&proof.auth_bytes.0) {
-            Ok(last) if username == self.username => say(peer, &header, last).await.map(|()| true),
+            Ok(last) if username == self.username => {
+                exchange(peer, &header, last).await.map(|()| true)
+            }
             _ => Ok(false),
         }
     }
@@ -207,16 +209,17 @@ impl Login {
             ],
             ..ApiVersionsResponse::default()
         };
-        peer.answer::<ApiVersionsRequest>(&header, versions).await?;
-        let (header, asked) = peer.request::<SaslHandshakeRequest>().await?;
-        if *asked.mechanism != *self.mechanism.name() {
+        peer.respond::<ApiVersionsRequest>(&header, versions)
+            .await?;
+        let (header, requested) = peer.request::<SaslHandshakeRequest>().await?;
+        if *requested.mechanism != *self.mechanism.name() {
             return Err(io::Error::other("brokers do not use this mechanism"));
         }
         let agreed = SaslHandshakeResponse {
-            mechanisms: vec![asked.mechanism],
+            mechanisms: vec![requested.mechanism],
             ..SaslHandshakeResponse::default()
         };
-        peer.answer::<SaslHandshakeRequest>(&header, agreed).await
+        peer.respond::<SaslHandshakeRequest>(&header, agreed).await
     }
 
     async fn is_password(&self, message: &[u8]) -> io::Result<bool> {
@@ -229,12 +232,13 @@ impl Login {
     }
 }
 
-async fn say(peer: &mut Peer, header: &RequestHeader, message: Vec<u8>) -> io::Result<()> {
-    let answer = SaslAuthenticateResponse {
+async fn exchange(peer: &mut Peer, header: &RequestHeader, message: Vec<u8>) -> io::Result<()> {
+    let response = SaslAuthenticateResponse {
         auth_bytes: AuthBytes(message.into()),
         ..SaslAuthenticateResponse::default()
     };
-    peer.answer::<SaslAuthenticateRequest>(header, answer).await
+    peer.respond::<SaslAuthenticateRequest>(header, response)
+        .await
 }
 
 #[cfg(test)]
@@ -260,8 +264,8 @@ mod tests {
                 mechanism: mechanism.map(Arc::from),
                 is_shared: false,
             };
-            let words = Admission::read(&table, &listener).err().unwrap();
-            assert!(words.contains(remedy), "{words}");
+            let message = Admission::read(&table, &listener).err().unwrap();
+            assert!(message.contains(remedy), "{message}");
         }
     }
 }

@@ -10,9 +10,9 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 use tracing::debug;
 
+use super::cluster_info::ClusterInfo;
 use super::controllers::Controllers;
-use super::surroundings::Surroundings;
-use super::trouble::Trouble;
+use super::error::TakeoverError;
 use crate::domain::address::Address;
 use crate::domain::types::{BrokerId, Uuid};
 use crate::wire::api::broker_lifecycle::{
@@ -26,27 +26,27 @@ const INTERVAL: Duration = Duration::from_millis(500);
 /// The time between two heartbeats while the controller has not done yet what we want.
 const SOON: Duration = Duration::from_millis(20);
 
-/// Without an answer for so long, another broker may lead our partitions.
+/// Without a response for so long, another broker may lead our partitions.
 const LEASE: Duration = Duration::from_secs(3);
 
 /// How long a controller may take to fence or unfence us.
 const CHANGE_LIMIT: Duration = Duration::from_secs(10);
 
-/// What the controller said last.
+/// The controller's last response to a heartbeat.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Beat {
+pub(super) struct HeartbeatStatus {
     /// When the heartbeat was sent.
     sent: Instant,
     is_fenced: bool,
 }
 
-/// The answers of the controller. `None` before the first one, and after the end of the registration.
-pub(super) type Beats = watch::Receiver<Option<Beat>>;
+/// The responses of the controller. `None` before the first one, and after the end of the registration.
+pub(super) type Heartbeats = watch::Receiver<Option<HeartbeatStatus>>;
 
 /// True while the controller surely takes us for alive.
-pub(super) fn is_alive(beats: &Beats) -> bool {
-    let last = *beats.borrow();
-    last.is_some_and(|beat| beat.sent.elapsed() < LEASE)
+pub(super) fn is_alive(heartbeats: &Heartbeats) -> bool {
+    let last = *heartbeats.borrow();
+    last.is_some_and(|status| status.sent.elapsed() < LEASE)
 }
 
 /// A registered broker. Without it the heartbeats end, and the controllers fence the broker.
@@ -57,8 +57,8 @@ pub(super) struct Broker {
     /// True if new partitions are kept away from us while we are unfenced.
     pub(super) cordons: bool,
     wants_fence: watch::Sender<bool>,
-    beats: Beats,
-    _heart: JoinSet<()>,
+    heartbeats: Heartbeats,
+    _heartbeat: JoinSet<()>,
 }
 
 /// How a broker is to be registered.
@@ -69,7 +69,7 @@ pub(super) struct Registration<'a> {
     pub(super) address: Address,
     /// The port that this process has opened.
     pub(super) bind: SocketAddr,
-    pub(super) surroundings: &'a Surroundings,
+    pub(super) cluster_info: &'a ClusterInfo,
 }
 
 impl Registration<'_> {
@@ -85,16 +85,16 @@ impl Registration<'_> {
     pub(super) async fn register(
         self,
         mut controllers: Controllers,
-        told: watch::Sender<Option<Beat>>,
-    ) -> Result<Broker, Trouble> {
+        statuses: watch::Sender<Option<HeartbeatStatus>>,
+    ) -> Result<Broker, TakeoverError> {
         let incarnation_id = self.incarnation();
         let directory = incarnation_id;
-        let Surroundings {
+        let ClusterInfo {
             cluster_id,
             listener,
             rack,
             features,
-        } = self.surroundings;
+        } = self.cluster_info;
         let features = features.iter().map(|feature| Feature {
             name: Arc::clone(&feature.name),
             min_supported_version: feature.min_version,
@@ -115,78 +115,80 @@ impl Registration<'_> {
             log_dirs: vec![directory],
             ..BrokerRegistrationRequest::default()
         };
-        let answer = controllers
-            .call(&request, |answer| answer.error_code)
+        let response = controllers
+            .call(&request, |response| response.error_code)
             .await?;
-        answer
+        response
             .error_code
             .ok()
             .map_err(|code| refused(self.id, code))?;
         let version = controllers.active.as_ref();
         let version = version.and_then(|active| active.version_of::<BrokerHeartbeatRequest>().ok());
         let cordons = version.is_some_and(|version| version >= 2);
-        let beats = told.subscribe();
+        let heartbeats = statuses.subscribe();
         let (wants_fence, wanted) = watch::channel(true);
-        let heart = Heart {
+        let heartbeat = HeartbeatTask {
             controllers,
             id: self.id,
-            epoch: answer.broker_epoch,
+            epoch: response.broker_epoch,
             directory: cordons.then_some(directory),
             wanted,
-            told,
+            statuses,
         };
         let mut task = JoinSet::new();
-        task.spawn(heart.beat());
+        task.spawn(heartbeat.run());
         let broker = Broker {
             id: self.id,
-            epoch: answer.broker_epoch,
+            epoch: response.broker_epoch,
             cordons,
             wants_fence,
-            beats,
-            _heart: task,
+            heartbeats,
+            _heartbeat: task,
         };
         broker.fence(true).await?;
         Ok(broker)
     }
 }
 
-fn refused(id: BrokerId, code: ErrorCode) -> Trouble {
+fn refused(id: BrokerId, code: ErrorCode) -> TakeoverError {
     match code {
-        ErrorCode::DUPLICATE_BROKER_REGISTRATION => Trouble::Passing(format!(
+        ErrorCode::DUPLICATE_BROKER_REGISTRATION => TakeoverError::Passing(format!(
             "broker {id} (destination.takeover.broker_id) is registered: another truemirror process works as this broker, or has \
              ended a moment ago"
         )),
-        ErrorCode::CLUSTER_AUTHORIZATION_FAILED => Trouble::Refused(
+        ErrorCode::CLUSTER_AUTHORIZATION_FAILED => TakeoverError::Refused(
             "the controllers refuse BrokerRegistration: grant ClusterAction on the cluster to the user of \
              [destination.takeover.security]"
                 .to_owned(),
         ),
-        code => Trouble::Refused(format!("the controllers refuse BrokerRegistration: {code}")),
+        code => TakeoverError::Refused(format!("the controllers refuse BrokerRegistration: {code}")),
     }
 }
 
 impl Broker {
     /// True while the controllers surely take us for alive.
     pub(super) fn is_alive(&self) -> bool {
-        is_alive(&self.beats)
+        is_alive(&self.heartbeats)
     }
 
     /// True if the controller has fenced us. A fenced broker leads nothing.
     pub(super) fn is_fenced(&self) -> bool {
-        self.beats.borrow().is_none_or(|beat| beat.is_fenced)
+        self.heartbeats
+            .borrow()
+            .is_none_or(|status| status.is_fenced)
     }
 
     /// Changes whether we are fenced, and waits until the controller has done it.
-    pub(super) async fn fence(&self, is_fenced: bool) -> Result<(), Trouble> {
-        let mut beats = self.beats.clone();
+    pub(super) async fn fence(&self, is_fenced: bool) -> Result<(), TakeoverError> {
+        let mut heartbeats = self.heartbeats.clone();
         self.wants_fence.send_replace(is_fenced);
         let begun = Instant::now();
-        let is_done = |beat: &Option<Beat>| {
-            beat.is_some_and(|beat| beat.sent >= begun && beat.is_fenced == is_fenced)
+        let is_done = |status: &Option<HeartbeatStatus>| {
+            status.is_some_and(|status| status.sent >= begun && status.is_fenced == is_fenced)
         };
-        match timeout(CHANGE_LIMIT, beats.wait_for(is_done)).await {
+        match timeout(CHANGE_LIMIT, heartbeats.wait_for(is_done)).await {
             Ok(Ok(_)) => Ok(()),
-            Ok(Err(_)) | Err(_) => Err(Trouble::Passing(format!(
+            Ok(Err(_)) | Err(_) => Err(TakeoverError::Passing(format!(
                 "the controllers have not {} broker {} within {CHANGE_LIMIT:?}",
                 if is_fenced { "fenced" } else { "unfenced" },
                 self.id
@@ -196,18 +198,18 @@ impl Broker {
 }
 
 /// Sends the heartbeats of one registration.
-struct Heart {
+struct HeartbeatTask {
     controllers: Controllers,
     id: BrokerId,
     epoch: i64,
     /// Our only log directory, if the controllers can cordon it.
     directory: Option<Uuid>,
     wanted: watch::Receiver<bool>,
-    told: watch::Sender<Option<Beat>>,
+    statuses: watch::Sender<Option<HeartbeatStatus>>,
 }
 
-impl Heart {
-    async fn beat(mut self) {
+impl HeartbeatTask {
+    async fn run(mut self) {
         loop {
             let wants_fence = *self.wanted.borrow_and_update();
             let request = BrokerHeartbeatRequest {
@@ -224,20 +226,22 @@ impl Heart {
                 ..BrokerHeartbeatRequest::default()
             };
             let sent = Instant::now();
-            let code = |answer: &BrokerHeartbeatResponse| answer.error_code;
+            let code = |response: &BrokerHeartbeatResponse| response.error_code;
             let mut is_done = false;
             match self.controllers.call(&request, code).await {
-                Ok(answer) if answer.error_code.is_none() => {
-                    is_done = answer.is_fenced == wants_fence;
-                    self.told.send_replace(Some(Beat {
+                Ok(response) if response.error_code.is_none() => {
+                    is_done = response.is_fenced == wants_fence;
+                    self.statuses.send_replace(Some(HeartbeatStatus {
                         sent,
-                        is_fenced: answer.is_fenced,
+                        is_fenced: response.is_fenced,
                     }));
                 }
-                Ok(answer) => {
-                    debug!(broker = self.id.0, code = %answer.error_code, "heartbeat refused");
+                Ok(response) => {
+                    debug!(broker = self.id.0, code = %response.error_code, "heartbeat refused");
                 }
-                Err(trouble) => debug!(broker = self.id.0, %trouble, "heartbeat not answered"),
+                Err(error) => {
+                    debug!(broker = self.id.0, trouble = %error, "heartbeat not answered")
+                }
             }
             tokio::select! {
                 () = sleep(if is_done { INTERVAL } else { SOON }) => {}

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use tokio_util::task::TaskTracker;
 
-use super::trouble::Trouble;
+use super::error::TakeoverError;
 use crate::domain::address::Address;
 use crate::domain::error_chain::chain;
 use crate::kafka::connection::{Connection, ConnectionOptions};
@@ -31,7 +31,7 @@ impl Controllers {
         &mut self,
         request: &R,
         code: fn(&R::Response) -> ErrorCode,
-    ) -> Result<R::Response, Trouble> {
+    ) -> Result<R::Response, TakeoverError> {
         let mut last = "there is no active controller".to_owned();
         let known = self.active.take().filter(Connection::is_usable);
         let addresses = Arc::clone(&self.addresses);
@@ -44,25 +44,25 @@ impl Controllers {
                     None => break,
                     Some(address) => match self.dial(address).await {
                         Ok(connection) => connection,
-                        Err(words) => {
-                            last = words;
+                        Err(message) => {
+                            last = message;
                             continue;
                         }
                     },
                 },
             };
             match connection.call(request, self.timeout).await {
-                Ok(answer) if code(&answer) == ErrorCode::NOT_CONTROLLER => {
+                Ok(response) if code(&response) == ErrorCode::NOT_CONTROLLER => {
                     last = format!("{} is not the active controller", connection.peer());
                 }
-                Ok(answer) => {
+                Ok(response) => {
                     self.active = Some(connection);
-                    return Ok(answer);
+                    return Ok(response);
                 }
                 Err(error) => last = format!("{}: {}", connection.peer(), chain(&error)),
             }
         }
-        Err(Trouble::Passing(format!(
+        Err(TakeoverError::Passing(format!(
             "no controller in destination.takeover.controllers answers {}: {last}; check these addresses and \
              [destination.takeover.security]",
             R::NAME

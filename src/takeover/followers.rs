@@ -1,7 +1,7 @@
 //! The port that the real brokers fetch from while we lead their partitions. Must not hold records: a follower learns only where its log
 //! ends.
 //!
-//! A client that comes here by mistake gets no answer, so it turns to another broker.
+//! A client that comes here by mistake gets no response, so it turns to another broker.
 
 use std::collections::HashMap;
 use std::io;
@@ -16,12 +16,12 @@ use tokio::time::{Instant, sleep, sleep_until};
 use tracing::debug;
 
 use super::admission::Admission;
-use super::broker::{Beats, is_alive};
-use super::trouble::Trouble;
-use crate::domain::takeover::{Answer, Asked, CutLog};
+use super::broker::{Heartbeats, is_alive};
+use super::error::TakeoverError;
+use crate::domain::takeover::{CutLog, FollowerRequest, FollowerResponse};
 use crate::domain::types::{BrokerId, TopicId};
 use crate::host::{Listener, Stream};
-use crate::security::Places;
+use crate::security::ConnectionLimit;
 use crate::wire::api::fetch::{
     EpochEndOffset, FetchRequest, FetchResponse, FetchableTopicResponse, PartitionData,
 };
@@ -30,7 +30,7 @@ use crate::wire::error_code::ErrorCode;
 /// Connections at the same time. Each broker has a few.
 const CONNECTIONS: usize = 256;
 
-/// The longest wait with an answer (`replica.fetch.wait.max.ms`).
+/// The longest wait with a response (`replica.fetch.wait.max.ms`).
 const LONG_POLL: Duration = Duration::from_millis(500);
 
 /// A pause after the port could not accept a connection.
@@ -44,16 +44,16 @@ pub(super) type Key = (TopicId, i32);
 pub(super) struct Logs {
     logs: Mutex<HashMap<Key, CutLog>>,
     changed: Notify,
-    beats: Beats,
+    heartbeats: Heartbeats,
 }
 
 impl Logs {
     /// Serves no log yet. Answers nobody unless the controllers take us for alive.
-    pub(super) fn new(beats: Beats) -> Self {
+    pub(super) fn new(heartbeats: Heartbeats) -> Self {
         Self {
             logs: Mutex::default(),
             changed: Notify::new(),
-            beats,
+            heartbeats,
         }
     }
 
@@ -81,50 +81,59 @@ impl Logs {
         logs.get(&key).is_some_and(|log| log.is_cut_at(brokers))
     }
 
-    /// The answers for all partitions of a request.
-    async fn answer(&self, follower: BrokerId, request: &FetchRequest) -> Vec<(Key, Answer, i64)> {
+    /// The responses for all partitions of a request.
+    async fn respond(
+        &self,
+        follower: BrokerId,
+        request: &FetchRequest,
+    ) -> Vec<(Key, FollowerResponse, i64)> {
         let wait = u64::try_from(request.max_wait_ms).unwrap_or(0);
         let deadline = Instant::now() + Duration::from_millis(wait).min(LONG_POLL);
-        let asked = request.topics.iter().flat_map(|topic| {
+        let requested = request.topics.iter().flat_map(|topic| {
             topic.partitions.iter().map(|partition| {
-                let asked = Asked {
+                let requested = FollowerRequest {
                     leader_epoch: partition.current_leader_epoch,
                     offset: partition.fetch_offset,
                     last_epoch: partition.last_fetched_epoch,
                 };
-                ((topic.topic_id, partition.partition), asked)
+                ((topic.topic_id, partition.partition), requested)
             })
         });
-        let asked: Vec<(Key, Asked)> = asked.collect();
-        let look = |(key, asked): (Key, Asked)| {
+        let requested: Vec<(Key, FollowerRequest)> = requested.collect();
+        let check = |(key, requested): (Key, FollowerRequest)| {
             let mut logs = self.logs();
-            let log = logs.get_mut(&key).filter(|_| is_alive(&self.beats));
-            log.map_or((key, Answer::NotLeader, -1), |log| {
-                (key, log.answer(follower, asked), log.end())
+            let log = logs.get_mut(&key).filter(|_| is_alive(&self.heartbeats));
+            log.map_or((key, FollowerResponse::NotLeader, -1), |log| {
+                (key, log.answer(follower, requested), log.end())
             })
         };
-        let mut answers: Vec<_> = asked.iter().copied().map(look).collect();
+        let mut results: Vec<_> = requested.iter().copied().map(check).collect();
         loop {
             let changed = self.changed.notified();
-            let is_news = |answer| !matches!(answer, Answer::NotLeader | Answer::NothingNew);
-            if answers.iter().any(|(_, answer, _)| is_news(*answer)) {
-                return answers;
+            let is_change = |response| {
+                !matches!(
+                    response,
+                    FollowerResponse::NotLeader | FollowerResponse::NothingNew
+                )
+            };
+            if results.iter().any(|(_, response, _)| is_change(*response)) {
+                return results;
             }
-            // A refusal would keep the follower away for a second. Perhaps we hear of the lead in a moment.
+            // A refusal would keep the follower away for a second. The log may open in a moment.
             tokio::select! {
                 () = changed => {}
-                () = sleep_until(deadline) => return answers,
+                () = sleep_until(deadline) => return results,
             }
-            for (answer, asked) in answers.iter_mut().zip(&asked) {
-                if answer.1 == Answer::NotLeader {
-                    *answer = look(*asked);
+            for (response, requested) in results.iter_mut().zip(&requested) {
+                if response.1 == FollowerResponse::NotLeader {
+                    *response = check(*requested);
                 }
             }
         }
     }
 }
 
-fn data((key, answer, end): (Key, Answer, i64)) -> (TopicId, PartitionData) {
+fn data((key, response, end): (Key, FollowerResponse, i64)) -> (TopicId, PartitionData) {
     let (topic_id, partition_index) = key;
     let mut data = PartitionData {
         partition_index,
@@ -135,15 +144,15 @@ fn data((key, answer, end): (Key, Answer, i64)) -> (TopicId, PartitionData) {
         records: Some(Bytes::new()),
         ..PartitionData::default()
     };
-    match answer {
-        Answer::AtEnd | Answer::NothingNew => {}
-        Answer::Diverges { epoch, end } => {
+    match response {
+        FollowerResponse::AtEnd | FollowerResponse::NothingNew => {}
+        FollowerResponse::Diverges { epoch, end } => {
             data.diverging_epoch = EpochEndOffset {
                 epoch,
                 end_offset: end,
             };
         }
-        Answer::NotLeader => {
+        FollowerResponse::NotLeader => {
             data.error_code = ErrorCode::NOT_LEADER_OR_FOLLOWER;
             data.high_watermark = -1;
             data.last_stable_offset = -1;
@@ -153,9 +162,9 @@ fn data((key, answer, end): (Key, Answer, i64)) -> (TopicId, PartitionData) {
     (topic_id, data)
 }
 
-fn response(answers: Vec<(Key, Answer, i64)>) -> FetchResponse {
+fn response(results: Vec<(Key, FollowerResponse, i64)>) -> FetchResponse {
     let mut responses: Vec<FetchableTopicResponse> = Vec::new();
-    for (topic_id, data) in answers.into_iter().map(data) {
+    for (topic_id, data) in results.into_iter().map(data) {
         match responses
             .last_mut()
             .filter(|last| last.topic_id == topic_id)
@@ -187,10 +196,10 @@ impl Port {
         bind: SocketAddr,
         admission: Arc<Admission>,
         logs: Arc<Logs>,
-    ) -> Result<Self, Trouble> {
+    ) -> Result<Self, TakeoverError> {
         let listener = Listener::bind(bind).await.map_err(|error| {
             let what = format!("cannot listen on {bind} (destination.takeover.bind)");
-            Trouble::passing(&what, &error)
+            TakeoverError::retriable(&what, &error)
         })?;
         let mut serving = JoinSet::new();
         serving.spawn(accept(listener, admission, logs));
@@ -199,7 +208,7 @@ impl Port {
 }
 
 async fn accept(mut listener: Listener, admission: Arc<Admission>, logs: Arc<Logs>) {
-    let places = Places::new(CONNECTIONS);
+    let connection_limit = ConnectionLimit::new(CONNECTIONS);
     let mut connections = JoinSet::new();
     loop {
         let accepted = tokio::select! {
@@ -208,14 +217,14 @@ async fn accept(mut listener: Listener, admission: Arc<Admission>, logs: Arc<Log
         };
         match accepted {
             Ok((stream, peer)) => {
-                let Ok(place) = places.take(peer.ip()) else {
+                let Ok(permit) = connection_limit.take(peer.ip()) else {
                     continue;
                 };
                 let (admission, logs) = (Arc::clone(&admission), Arc::clone(&logs));
                 connections.spawn(async move {
                     let end = serve(stream, &admission, &logs).await;
                     debug!(%peer, ?end, "connection for followers ends");
-                    drop(place);
+                    drop(permit);
                 });
             }
             Err(error) => {
@@ -234,8 +243,8 @@ async fn serve(stream: Box<dyn Stream>, admission: &Admission, logs: &Logs) -> i
         if follower < BrokerId(0) {
             return Err(io::Error::other("the request is from a consumer"));
         }
-        let answer = response(logs.answer(follower, &request).await);
-        peer.answer::<FetchRequest>(&header, answer).await?;
+        let result = response(logs.respond(follower, &request).await);
+        peer.respond::<FetchRequest>(&header, result).await?;
     }
 }
 
@@ -257,17 +266,17 @@ mod tests {
         let frame = RequestFrame::encode(request, 17, "broker-1-fetcher-0").unwrap();
         let mut frame = frame.number(5).unwrap();
         stream.write_all_buf(&mut frame).await.unwrap();
-        let answer = read_frame(stream, &mut BytesMut::new()).await.unwrap()?;
-        let mut reader = Reader::new(answer);
+        let response = read_frame(stream, &mut BytesMut::new()).await.unwrap()?;
+        let mut reader = Reader::new(response);
         assert_eq!(response_correlation_id(&mut reader), Ok(5));
         Some(decode_response::<FetchRequest>(17, &mut reader).unwrap())
     }
 
     /// A consumer, and a follower of a leader that the controllers have given up, must turn to another broker.
     #[tokio::test]
-    async fn consumers_get_no_answer_and_followers_none_of_a_leader() {
-        let (_told, beats) = watch::channel(None);
-        let logs = Arc::new(Logs::new(beats));
+    async fn consumers_get_no_response_and_followers_none_of_a_leader() {
+        let (_sent, heartbeats) = watch::channel(None);
+        let logs = Arc::new(Logs::new(heartbeats));
         let key = (TopicId([1; 16]), 0);
         logs.open(key, CutLog::new(7, None, LeaderEpoch(1)));
         let listener = Listener::bind(([127, 0, 0, 1], 0).into()).await.unwrap();
@@ -291,8 +300,8 @@ mod tests {
             ..FetchRequest::default()
         };
         let mut stream = TcpStream::connect(address).await.unwrap();
-        let answer = ask(&mut stream, &follower).await.unwrap();
-        let code = answer.responses[0].partitions[0].error_code;
+        let response = ask(&mut stream, &follower).await.unwrap();
+        let code = response.responses[0].partitions[0].error_code;
         assert_eq!(code, ErrorCode::NOT_LEADER_OR_FOLLOWER);
         let consumer = FetchRequest {
             replica_state: ReplicaState::default(),

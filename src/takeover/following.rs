@@ -2,14 +2,14 @@
 
 use std::time::Duration;
 
-use super::trouble::Trouble;
+use super::error::TakeoverError;
 use crate::domain::types::{BrokerId, LeaderEpoch, TopicId, TopicPartition};
 use crate::kafka::cluster::{Cluster, Lane};
 use crate::kafka::reader::{ReadOptions, VisibleReader};
 use crate::wire::api::fetch::{FetchPartition, FetchRequest, FetchTopic, ReplicaState};
 use crate::wire::error_code::ErrorCode;
 
-/// Bytes to ask for: enough to notice that somebody writes.
+/// Bytes to request: enough to notice that somebody writes.
 const FETCH_BYTES: i32 = 1024;
 
 /// A log that we follow at its end.
@@ -21,9 +21,9 @@ pub(super) struct Followed {
     pub(super) end: i64,
 }
 
-/// What the leader says.
+/// The leader's response for one log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Heard {
+pub(super) enum FollowOutcome {
     /// The log ends where we follow it.
     Nothing,
     /// The log has another end.
@@ -39,10 +39,10 @@ pub(super) async fn follow(
     us: ReplicaState,
     logs: &[Followed],
     timeout: Duration,
-) -> Result<Vec<Heard>, Trouble> {
+) -> Result<Vec<FollowOutcome>, TakeoverError> {
     let what = format!("cannot follow broker {leader}");
     let connection = cluster.broker(leader, Lane::Compare).await;
-    let connection = connection.map_err(|error| Trouble::passing(&what, &error))?;
+    let connection = connection.map_err(|error| TakeoverError::retriable(&what, &error))?;
     let topics = logs.iter().map(|log| FetchTopic {
         topic_id: log.topic_id,
         partitions: vec![FetchPartition {
@@ -63,19 +63,19 @@ pub(super) async fn follow(
         topics: topics.collect(),
         ..FetchRequest::default()
     };
-    let answer = connection.call(&request, timeout).await;
-    let answer = answer.map_err(|error| Trouble::passing(&what, &error))?;
-    let heard = logs.iter().map(|log| {
-        let mut answers = answer
+    let response = connection.call(&request, timeout).await;
+    let response = response.map_err(|error| TakeoverError::retriable(&what, &error))?;
+    let outcome = logs.iter().map(|log| {
+        let mut results = response
             .responses
             .iter()
             .filter(|one| one.topic_id == log.topic_id);
-        let found = answers.find_map(|topic| {
+        let found = results.find_map(|topic| {
             let mut partitions = topic.partitions.iter();
             partitions.find(|one| one.partition_index == log.partition)
         });
         let Some(found) = found else {
-            return Heard::Refused(answer.error_code);
+            return FollowOutcome::Refused(response.error_code);
         };
         match found.error_code {
             ErrorCode::NONE
@@ -84,13 +84,13 @@ pub(super) async fn follow(
                     .as_ref()
                     .is_none_or(|records| records.is_empty()) =>
             {
-                Heard::Nothing
+                FollowOutcome::Nothing
             }
-            ErrorCode::NONE | ErrorCode::OFFSET_OUT_OF_RANGE => Heard::Moved,
-            code => Heard::Refused(code),
+            ErrorCode::NONE | ErrorCode::OFFSET_OUT_OF_RANGE => FollowOutcome::Moved,
+            code => FollowOutcome::Refused(code),
         }
     });
-    Ok(heard.collect())
+    Ok(outcome.collect())
 }
 
 /// The leader epoch of the last record below `offset`; `None` if the log begins there.
@@ -100,7 +100,7 @@ pub(super) async fn epoch_below(
     topic_id: TopicId,
     offset: i64,
     timeout: Duration,
-) -> Result<Option<LeaderEpoch>, Trouble> {
+) -> Result<Option<LeaderEpoch>, TakeoverError> {
     let options = ReadOptions {
         request_timeout: timeout,
         patience: timeout,
@@ -111,16 +111,16 @@ pub(super) async fn epoch_below(
         VisibleReader::new(cluster.clone(), partition.clone(), topic_id, range, options);
     let what = format!("cannot read {partition} below offset {offset}");
     let batch = reader.next().await;
-    let batch = batch.map_err(|error| Trouble::passing(&what, &error))?;
+    let batch = batch.map_err(|error| TakeoverError::retriable(&what, &error))?;
     match batch {
         Some(batch) if batch.end_offset == offset => Ok(Some(batch.leader_epoch)),
         // Kafka removes whole batches: it would remove records below the offset, too.
-        Some(batch) => Err(Trouble::Refused(format!(
+        Some(batch) => Err(TakeoverError::Refused(format!(
             "offset {offset} of {partition} is inside of a batch that begins at {}",
             batch.base_offset
         ))),
         // The cleaner has removed the batch since the comparison.
-        None => Err(Trouble::Passing(format!(
+        None => Err(TakeoverError::Passing(format!(
             "{partition} has no record at offset {}",
             offset.saturating_sub(1)
         ))),

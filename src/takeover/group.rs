@@ -1,4 +1,4 @@
-//! Brings a few partitions through a takeover together: looks at the cluster, takes the next steps, looks again. Must not decide the steps:
+//! Brings a few partitions through a takeover together: reads the metadata, takes the next steps, and repeats. Must not decide the steps:
 //! `domain::takeover` does.
 
 use std::collections::BTreeMap;
@@ -9,10 +9,10 @@ use tokio::time::{Instant, sleep};
 use tracing::{debug, info, warn};
 
 use super::broker::Broker;
+use super::error::TakeoverError;
 use super::followers::{Key, Logs};
-use super::following::{Followed, Heard, follow};
+use super::following::{FollowOutcome, Followed, follow};
 use super::replicas::{Election, Replicas};
-use super::trouble::Trouble;
 use super::uploads::check_replica;
 use super::{Cut, Permission};
 use crate::domain::takeover::{Aim, CutLog, Shown, Step, Tiering, next};
@@ -21,8 +21,8 @@ use crate::kafka::cluster::{Cluster, Metadata, PartitionMetadata, Topics};
 use crate::wire::api::fetch::ReplicaState;
 use crate::wire::error_code::ErrorCode;
 
-/// The pause between two looks at the cluster.
-const LOOK: Duration = Duration::from_millis(10);
+/// The pause between two checks at the cluster.
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// A step is taken again if the cluster still does not show its effect after this time.
 const AGAIN: Duration = Duration::from_millis(500);
@@ -75,7 +75,7 @@ impl Part {
     }
 
     /// A partition that only has to be given back.
-    pub(super) fn left_behind(topic: &Arc<str>, partition: i32, topic_id: TopicId) -> Self {
+    pub(super) fn abandoned(topic: &Arc<str>, partition: i32, topic_id: TopicId) -> Self {
         Self {
             partition: TopicPartition::of(topic, partition),
             topic_id,
@@ -129,7 +129,7 @@ pub(super) struct Group<'a> {
 
 impl Group<'_> {
     /// Cuts the logs and gives the partitions back. Returns early only if the brokers do not take them back.
-    pub(super) async fn run(mut self) -> Result<(), Trouble> {
+    pub(super) async fn run(mut self) -> Result<(), TakeoverError> {
         let begun = Instant::now();
         if let Some(Lead { logs, .. }) = self.lead {
             for part in &self.parts {
@@ -146,32 +146,32 @@ impl Group<'_> {
         };
         loop {
             if outcome.is_none() && begun.elapsed() > CUT_LIMIT {
-                outcome = Some(Err(Trouble::Passing(format!(
+                outcome = Some(Err(TakeoverError::Passing(format!(
                     "the brokers have not cut their logs within {CUT_LIMIT:?}"
                 ))));
             }
             if begun.elapsed() > RETURN_LIMIT {
-                return Err(Trouble::Passing(
+                return Err(TakeoverError::Passing(
                     "the brokers do not take the partitions back".to_owned(),
                 ));
             }
-            let taken = self.look(outcome.is_some()).await;
+            let taken = self.reconcile(outcome.is_some()).await;
             match taken {
-                Ok(Look::Returned) => break,
-                Ok(Look::Incomplete(broker)) => {
-                    return Err(Trouble::Passing(format!(
+                Ok(Progress::Returned) => break,
+                Ok(Progress::Incomplete(broker)) => {
+                    return Err(TakeoverError::Passing(format!(
                         "broker {broker} is not in sync: until it is, truemirror stays in the list of replicas"
                     )));
                 }
-                Ok(Look::Cut) => outcome = Some(Ok(())),
-                Ok(Look::GoOn) => {}
-                Err(trouble) if outcome.is_none() => {
-                    warn!(%trouble, "takeover given up: truemirror gives the partitions back");
-                    outcome = Some(Err(trouble));
+                Ok(Progress::Cut) => outcome = Some(Ok(())),
+                Ok(Progress::Continue) => {}
+                Err(error) if outcome.is_none() => {
+                    warn!(trouble = %error, "takeover given up: truemirror gives the partitions back");
+                    outcome = Some(Err(error));
                 }
-                Err(trouble) => debug!(%trouble, "the partitions cannot be given back yet"),
+                Err(error) => debug!(trouble = %error, "the partitions cannot be given back yet"),
             }
-            sleep(LOOK).await;
+            sleep(POLL_INTERVAL).await;
         }
         if self.lead.is_some() {
             info!(
@@ -182,7 +182,7 @@ impl Group<'_> {
         outcome.unwrap_or(Ok(()))
     }
 
-    async fn look(&mut self, returns: bool) -> Result<Look, Trouble> {
+    async fn reconcile(&mut self, returns: bool) -> Result<Progress, TakeoverError> {
         let names = self
             .parts
             .iter()
@@ -195,7 +195,7 @@ impl Group<'_> {
             && !returns
             && !broker.is_alive()
         {
-            return Err(Trouble::Passing(
+            return Err(TakeoverError::Passing(
                 "the controllers do not answer heartbeats".to_owned(),
             ));
         }
@@ -207,20 +207,20 @@ impl Group<'_> {
                 Step::Incomplete(broker) => Some(*broker),
                 _ => None,
             });
-            return Ok(incomplete.map_or(Look::Returned, Look::Incomplete));
+            return Ok(incomplete.map_or(Progress::Returned, Progress::Incomplete));
         }
         if self.is_cut(&metadata) && !returns {
-            return Ok(Look::Cut);
+            return Ok(Progress::Cut);
         }
         if !returns {
             self.open_tiered(&metadata).await?;
         }
         self.take(steps, &metadata).await?;
-        Ok(Look::GoOn)
+        Ok(Progress::Continue)
     }
 
     /// Lets the followers cut logs with tiered storage. Only a leader uploads, so a check after our election cannot become outdated.
-    async fn open_tiered(&mut self, metadata: &Metadata) -> Result<(), Trouble> {
+    async fn open_tiered(&mut self, metadata: &Metadata) -> Result<(), TakeoverError> {
         let Some(Lead { logs, .. }) = self.lead else {
             return Ok(());
         };
@@ -241,7 +241,7 @@ impl Group<'_> {
                     .await
                 {
                     Ok(()) => {}
-                    Err(Trouble::Passing(reason)) => {
+                    Err(TakeoverError::Passing(reason)) => {
                         debug!(%broker, reason, "the uploads of a follower are not known yet");
                         continue 'parts;
                     }
@@ -283,7 +283,7 @@ impl Group<'_> {
         })
     }
 
-    async fn take(&mut self, steps: Vec<Step>, metadata: &Metadata) -> Result<(), Trouble> {
+    async fn take(&mut self, steps: Vec<Step>, metadata: &Metadata) -> Result<(), TakeoverError> {
         let mut assigned = Vec::new();
         let (mut preferred, mut unclean) = (Vec::new(), Vec::new());
         let (mut fence, mut unfence) = (false, false);
@@ -297,8 +297,11 @@ impl Group<'_> {
                 logs.close(part.key());
             }
             match &step {
-                Step::GiveUp(surprise) => {
-                    return Err(Trouble::Passing(format!("{}: {surprise}", part.partition)));
+                Step::GiveUp(reason) => {
+                    return Err(TakeoverError::Passing(format!(
+                        "{}: {reason}",
+                        part.partition
+                    )));
                 }
                 Step::Done | Step::Incomplete(_) => {}
                 Step::Fence => fence = true,
@@ -350,13 +353,13 @@ impl Group<'_> {
     async fn assign(
         &self,
         changes: Vec<(TopicPartition, Option<Vec<BrokerId>>)>,
-    ) -> Result<(), Trouble> {
+    ) -> Result<(), TakeoverError> {
         let refusals = self.replicas.assign(changes).await?;
         let (nothing_pending, refused): (Vec<_>, Vec<_>) = refusals
             .into_iter()
             .partition(|(_, refusal)| refusal.code == ErrorCode::NO_REASSIGNMENT_IN_PROGRESS);
         if let Some((tp, refusal)) = refused.into_iter().next() {
-            return Err(Trouble::Passing(format!(
+            return Err(TakeoverError::Passing(format!(
                 "the destination refuses to change the replicas of {tp}: {refusal}"
             )));
         }
@@ -372,13 +375,16 @@ impl Group<'_> {
         });
         match self.replicas.assign(removed.collect()).await?.first() {
             None => Ok(()),
-            Some((tp, refusal)) => Err(Trouble::Passing(format!(
+            Some((tp, refusal)) => Err(TakeoverError::Passing(format!(
                 "the destination refuses to change the replicas of {tp}: {refusal}"
             ))),
         }
     }
 
-    async fn follow(&self, follows: BTreeMap<BrokerId, Vec<Followed>>) -> Result<(), Trouble> {
+    async fn follow(
+        &self,
+        follows: BTreeMap<BrokerId, Vec<Followed>>,
+    ) -> Result<(), TakeoverError> {
         let Some(Lead { broker, .. }) = self.lead else {
             return Ok(());
         };
@@ -386,22 +392,22 @@ impl Group<'_> {
             replica_id: broker.id,
             replica_epoch: broker.epoch,
         };
-        let asked = follows.iter().map(async |(leader, logs)| {
+        let requested = follows.iter().map(async |(leader, logs)| {
             follow(self.cluster, *leader, us.clone(), logs, self.timeout).await
         });
-        for (heard, logs) in futures::future::join_all(asked)
+        for (outcome, logs) in futures::future::join_all(requested)
             .await
             .into_iter()
             .zip(follows.values())
         {
-            for (heard, log) in heard?.into_iter().zip(logs) {
-                match heard {
-                    Heard::Nothing => {}
-                    Heard::Refused(code) => {
+            for (outcome, log) in outcome?.into_iter().zip(logs) {
+                match outcome {
+                    FollowOutcome::Nothing => {}
+                    FollowOutcome::Refused(code) => {
                         debug!(partition = log.partition, %code, "the leader does not take us for a follower yet");
                     }
-                    Heard::Moved => {
-                        return Err(Trouble::Passing(format!(
+                    FollowOutcome::Moved => {
+                        return Err(TakeoverError::Passing(format!(
                             "somebody writes to partition {} behind offset {}: stop the program that writes there",
                             log.partition, log.end
                         )));
@@ -413,10 +419,10 @@ impl Group<'_> {
     }
 }
 
-/// What a look at the cluster says.
-enum Look {
+/// The progress that the metadata shows.
+enum Progress {
     /// The steps are not done yet.
-    GoOn,
+    Continue,
     /// All followers have cut all logs.
     Cut,
     /// The real brokers have all partitions.

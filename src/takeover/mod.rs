@@ -6,14 +6,14 @@
 
 mod admission;
 mod broker;
+mod cluster_info;
 mod controllers;
+mod error;
 mod followers;
 mod following;
 mod group;
 mod peer;
 mod replicas;
-mod surroundings;
-mod trouble;
 mod uploads;
 
 use std::collections::BTreeMap;
@@ -27,12 +27,12 @@ use tracing::{info, warn};
 
 use self::admission::Admission;
 use self::broker::Registration;
+use self::cluster_info::ClusterInfo;
 use self::controllers::Controllers;
+pub use self::error::TakeoverError;
 use self::followers::{Logs, Port};
 use self::group::{Group, Lead, Part};
 use self::replicas::Replicas;
-use self::surroundings::Surroundings;
-pub use self::trouble::Trouble;
 use crate::config;
 use crate::domain::takeover::Tiering;
 use crate::domain::types::{BrokerId, TopicId, TopicPartition};
@@ -59,7 +59,8 @@ pub struct Cut {
 }
 
 /// Says whether a cut is still wanted, and whether this process may still make it.
-pub(crate) type Permission<'a> = &'a (dyn Fn() -> BoxFuture<'static, Result<(), Trouble>> + Sync);
+pub(crate) type Permission<'a> =
+    &'a (dyn Fn() -> BoxFuture<'static, Result<(), TakeoverError>> + Sync);
 
 /// Takes over partitions of one cluster.
 #[derive(Clone, Debug)]
@@ -125,31 +126,31 @@ impl Takeover {
     /// Finds out whether takeovers are possible. Changes nothing.
     ///
     /// # Errors
-    /// The first obstacle, with its remedy.
-    pub async fn check(&self) -> Result<(), Trouble> {
+    /// The first error, with its remedy.
+    pub async fn check(&self) -> Result<(), TakeoverError> {
         let _turn = self.turn.lock().await;
-        let surroundings = surroundings::look(&self.cluster, self.timeout).await?;
-        self.check_controllers(&surroundings).await?;
-        Admission::new(&self.config, &surroundings.listener).await?;
+        let cluster_info = cluster_info::describe(&self.cluster, self.timeout).await?;
+        self.check_controllers(&cluster_info).await?;
+        Admission::new(&self.config, &cluster_info.listener).await?;
         // Empty requests need the same rights.
         self.replicas().pending(&[]).await?;
         self.replicas().assign(Vec::new()).await?;
         self.check_id().await
     }
 
-    async fn check_controllers(&self, surroundings: &Surroundings) -> Result<(), Trouble> {
+    async fn check_controllers(&self, cluster_info: &ClusterInfo) -> Result<(), TakeoverError> {
         let mut controllers = self.controllers();
-        // No broker has this epoch, so the answer says only whether we may send heartbeats.
+        // No broker has this epoch, so the response says only whether we may send heartbeats.
         let request = BrokerHeartbeatRequest {
             broker_id: self.id(),
             broker_epoch: -1,
             want_fence: true,
             ..BrokerHeartbeatRequest::default()
         };
-        let code = |answer: &BrokerHeartbeatResponse| answer.error_code;
-        let answer = controllers.call(&request, code).await?;
-        if answer.error_code == ErrorCode::CLUSTER_AUTHORIZATION_FAILED {
-            return Err(Trouble::Refused(
+        let code = |response: &BrokerHeartbeatResponse| response.error_code;
+        let response = controllers.call(&request, code).await?;
+        if response.error_code == ErrorCode::CLUSTER_AUTHORIZATION_FAILED {
+            return Err(TakeoverError::Refused(
                 "the controllers refuse BrokerHeartbeat: grant ClusterAction on the cluster to the user of \
                  [destination.takeover.security]"
                     .to_owned(),
@@ -157,9 +158,9 @@ impl Takeover {
         }
         let active = controllers.active.as_ref();
         let version = active.and_then(|active| active.version_of::<BrokerHeartbeatRequest>().ok());
-        let listener = &surroundings.listener;
+        let listener = &cluster_info.listener;
         if listener.is_shared && version.is_none_or(|version| version < 2) {
-            return Err(Trouble::Refused(format!(
+            return Err(TakeoverError::Refused(format!(
                 "clients and brokers use the same listener {}, and clusters before Kafka 4.3 would create partitions of new topics on \
                  truemirror: give the brokers a listener of their own (inter.broker.listener.name)",
                 listener.name
@@ -169,7 +170,7 @@ impl Takeover {
     }
 
     /// Refuses a broker id that has replicas: they would belong to us.
-    async fn check_id(&self) -> Result<(), Trouble> {
+    async fn check_id(&self) -> Result<(), TakeoverError> {
         let metadata = self.replicas().metadata(Topics::All).await?;
         let us = self.id();
         let has_us = metadata.topics.iter().find(|(_, topic)| {
@@ -178,7 +179,7 @@ impl Takeover {
         });
         match has_us {
             None => Ok(()),
-            Some((topic, _)) => Err(Trouble::Passing(format!(
+            Some((topic, _)) => Err(TakeoverError::Passing(format!(
                 "topic {topic} has a replica on broker {us} (destination.takeover.broker_id): another truemirror process works on it, or \
                  the id belongs to a broker; then choose an id that no broker has"
             ))),
@@ -189,7 +190,7 @@ impl Takeover {
     ///
     /// # Errors
     /// If the brokers do not have them back within a while.
-    pub async fn heal(&self, topics: &[Arc<str>]) -> Result<(), Trouble> {
+    pub async fn heal(&self, topics: &[Arc<str>]) -> Result<(), TakeoverError> {
         let metadata = self
             .replicas()
             .metadata(Topics::Named(topics.to_vec()))
@@ -198,7 +199,7 @@ impl Takeover {
         let left = metadata.topics.iter().flat_map(|(name, topic)| {
             let partitions = topic.partitions.iter();
             let left = partitions.filter(|(_, partition)| partition.replicas.contains(&us));
-            left.map(|(index, _)| Part::left_behind(name, *index, topic.topic_id))
+            left.map(|(index, _)| Part::abandoned(name, *index, topic.topic_id))
         });
         let parts: Vec<Part> = left.collect();
         if parts.is_empty() {
@@ -223,12 +224,12 @@ impl Takeover {
         }
     }
 
-    /// Removes the end of each of these logs. Stops at the first surprise: earlier logs are cut then, later ones are not. Without logs it
+    /// Removes the end of each of these logs. Stops at the first error: earlier logs are cut then, later ones are not. Without logs it
     /// only removes the registration that a killed process has left.
     ///
     /// # Errors
-    /// The surprise. All partitions have their real brokers again, or [`Takeover::heal`] gives them back.
-    pub async fn cut(&self, cuts: &[Cut]) -> Result<(), Trouble> {
+    /// The first error. All partitions have their real brokers again, or [`Takeover::heal`] gives them back.
+    pub async fn cut(&self, cuts: &[Cut]) -> Result<(), TakeoverError> {
         self.cut_if(cuts, &|| Box::pin(ready(Ok(())))).await
     }
 
@@ -236,7 +237,7 @@ impl Takeover {
     pub(crate) async fn check_uploads(
         &self,
         cuts: &[Cut],
-    ) -> Result<BTreeMap<Arc<str>, Tiering>, Trouble> {
+    ) -> Result<BTreeMap<Arc<str>, Tiering>, TakeoverError> {
         let mut topics = BTreeMap::new();
         for cut in cuts {
             let (partition, topic) = (&cut.partition, &cut.partition.topic);
@@ -246,7 +247,7 @@ impl Takeover {
             };
             topics.insert(Arc::clone(topic), tiering);
             let Some(leader) = self.cluster.leader(partition) else {
-                return Err(Trouble::Passing(format!("{partition} has no leader")));
+                return Err(TakeoverError::Passing(format!("{partition} has no leader")));
             };
             uploads::check_replica(&self.cluster, leader, cut, tiering, self.timeout).await?;
         }
@@ -258,29 +259,29 @@ impl Takeover {
         &self,
         cuts: &[Cut],
         permission: Permission<'_>,
-    ) -> Result<(), Trouble> {
+    ) -> Result<(), TakeoverError> {
         let _turn = self.turn.lock().await;
-        let surroundings = surroundings::look(&self.cluster, self.timeout).await?;
-        self.check_controllers(&surroundings).await?;
+        let cluster_info = cluster_info::describe(&self.cluster, self.timeout).await?;
+        self.check_controllers(&cluster_info).await?;
         self.check_id().await?;
         let partitions: Vec<_> = cuts.iter().map(|cut| cut.partition.clone()).collect();
         if let Some(pending) = self.replicas().pending(&partitions).await? {
-            return Err(Trouble::Passing(format!(
+            return Err(TakeoverError::Passing(format!(
                 "the replicas of {pending} are being reassigned: truemirror waits for the end"
             )));
         }
         let tierings = self.check_uploads(cuts).await?;
-        let (told, beats) = watch::channel(None);
-        let logs = Arc::new(Logs::new(beats));
-        let admission = Arc::new(Admission::new(&self.config, &surroundings.listener).await?);
+        let (statuses, heartbeats) = watch::channel(None);
+        let logs = Arc::new(Logs::new(heartbeats));
+        let admission = Arc::new(Admission::new(&self.config, &cluster_info.listener).await?);
         let _port = Port::open(self.config.bind, Arc::clone(&admission), Arc::clone(&logs)).await?;
         let registration = Registration {
             id: self.id(),
             address: self.config.advertised.clone(),
             bind: self.config.bind,
-            surroundings: &surroundings,
+            cluster_info: &cluster_info,
         };
-        let broker = registration.register(self.controllers(), told).await?;
+        let broker = registration.register(self.controllers(), statuses).await?;
         info!(
             broker = self.id().0,
             cordons = broker.cordons,
@@ -300,19 +301,19 @@ impl Takeover {
             }
         }
         if !broker.cordons
-            && let Err(trouble) = self.evict().await
+            && let Err(error) = self.evict().await
         {
-            warn!(%trouble, "truemirror does not know whether brokers have placed partitions on it");
+            warn!(trouble = %error, "truemirror does not know whether brokers have placed partitions on it");
         }
         let left = self.replicas().unregister(self.id()).await;
-        if let Err(trouble) = left {
-            warn!(broker = self.id().0, %trouble, "truemirror stays registered as a fenced broker");
+        if let Err(error) = left {
+            warn!(broker = self.id().0, trouble = %error, "truemirror stays registered as a fenced broker");
         }
-        outcome.map_err(|trouble| admission.obstacle().unwrap_or(trouble))
+        outcome.map_err(|error| admission.last_error().unwrap_or(error))
     }
 
     /// Moves partitions away that the controllers have placed on us while we were not fenced: those of topics that somebody created then.
-    async fn evict(&self) -> Result<(), Trouble> {
+    async fn evict(&self) -> Result<(), TakeoverError> {
         let metadata = self.replicas().metadata(Topics::All).await?;
         let us = self.id();
         let mut moves = Vec::new();
@@ -335,7 +336,7 @@ impl Takeover {
         }
         match self.replicas().assign(moves).await?.first() {
             None => Ok(()),
-            Some((partition, refusal)) => Err(Trouble::Passing(format!(
+            Some((partition, refusal)) => Err(TakeoverError::Passing(format!(
                 "the destination refuses to move {partition}: {refusal}"
             ))),
         }
@@ -346,7 +347,7 @@ impl Takeover {
         cuts: &[Cut],
         tierings: &BTreeMap<Arc<str>, Tiering>,
         lead: Lead<'_>,
-    ) -> Result<(), Trouble> {
+    ) -> Result<(), TakeoverError> {
         let mut parts = Vec::with_capacity(cuts.len());
         for cut in cuts {
             let tiering = tierings.get(&cut.partition.topic).copied();
@@ -358,8 +359,8 @@ impl Takeover {
         outcome.and(fenced)
     }
 
-    /// Looks at the log once more. Nobody may have written to it since it was compared.
-    async fn part(&self, cut: &Cut, tiering: Tiering) -> Result<Part, Trouble> {
+    /// Checks the log once more. Nobody may have written to it since it was compared.
+    async fn part(&self, cut: &Cut, tiering: Tiering) -> Result<Part, TakeoverError> {
         let Cut {
             partition,
             topic_id,
@@ -367,21 +368,21 @@ impl Takeover {
             end,
         } = cut;
         let Some((leader, followed)) = self.cluster.leader(partition) else {
-            return Err(Trouble::Passing(format!("{partition} has no leader")));
+            return Err(TakeoverError::Passing(format!("{partition} has no leader")));
         };
         let what = format!("cannot ask for the ends of {partition}");
         let connection = self.cluster.broker(leader, Lane::Control).await;
-        let connection = connection.map_err(|error| Trouble::passing(&what, &error))?;
+        let connection = connection.map_err(|error| TakeoverError::retriable(&what, &error))?;
         let offset = async |kind| {
             let listed = list_offset(&connection, kind, (partition, followed), self.timeout).await;
-            let listed = listed.map_err(|error| Trouble::passing(&what, &error))?;
-            listed.map_err(|error| Trouble::passing(&what, &error))
+            let listed = listed.map_err(|error| TakeoverError::retriable(&what, &error))?;
+            listed.map_err(|error| TakeoverError::retriable(&what, &error))
         };
         let start = offset(OffsetKind::LogStart).await?;
         let found = offset(OffsetKind::LogEnd).await?;
         let replicated = offset(OffsetKind::HighWatermark).await?;
         if found != *end || replicated != *end {
-            return Err(Trouble::Passing(format!(
+            return Err(TakeoverError::Passing(format!(
                 "the log of {partition} ends at offset {found} and not at {end} any more: stop the program that writes to it"
             )));
         }
@@ -395,3 +396,5 @@ impl Takeover {
         Ok(Part::new(cut, last_epoch, followed, tiering))
     }
 }
+
+renamed!(Trouble = TakeoverError);

@@ -1,4 +1,4 @@
-//! Reads the requests of a real broker from its connection, and sends the answers. Must not know what the requests mean.
+//! Reads the requests of a real broker from its connection, and sends the responses. Must not know what the requests mean.
 
 use std::io;
 use std::time::Duration;
@@ -18,8 +18,8 @@ const REQUEST_BYTES: usize = 1 << 20;
 /// The most memory to reserve before the bytes arrive.
 const RESERVED_BYTES: usize = 16 * 1024;
 
-/// The longest wait for the next request, and for a follower to take its answer.
-const PATIENCE: Duration = Duration::from_secs(30);
+/// The longest wait for the next request, and for a follower to take its response.
+const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The connection of a real broker.
 pub(super) struct Peer {
@@ -37,28 +37,28 @@ impl Peer {
 
     /// The next request. A request of another API is an error.
     pub(super) async fn request<R: Request>(&mut self) -> io::Result<(RequestHeader, R)> {
-        let frame = timeout(PATIENCE, read_frame(&mut self.stream, &mut self.buffer)).await??;
+        let frame = timeout(TIMEOUT, read_frame(&mut self.stream, &mut self.buffer)).await??;
         let mut reader = Reader::new(frame.ok_or(io::ErrorKind::UnexpectedEof)?);
         let header = RequestHeader::decode(&mut reader).map_err(io::Error::other)?;
         if header.api_key != R::API_KEY {
-            let words = format!("API {} came instead of {}", header.api_key, R::NAME);
-            return Err(io::Error::other(words));
+            let message = format!("API {} came instead of {}", header.api_key, R::NAME);
+            return Err(io::Error::other(message));
         }
         let request = header.decode_body(&mut reader).map_err(io::Error::other)?;
         Ok((header, request))
     }
 
     /// Answers the request with this header.
-    pub(super) async fn answer<R: Request>(
+    pub(super) async fn respond<R: Request>(
         &mut self,
         header: &RequestHeader,
-        answer: R::Response,
+        response: R::Response,
     ) -> io::Result<()> {
-        let frame = encode_response::<R>(&answer, header.version, header.correlation_id);
+        let frame = encode_response::<R>(&response, header.version, header.correlation_id);
         let mut frame = frame.map_err(io::Error::other)?;
-        timeout(PATIENCE, self.stream.write_all_buf(&mut frame)).await??;
+        timeout(TIMEOUT, self.stream.write_all_buf(&mut frame)).await??;
         // TLS keeps bytes back until the flush.
-        timeout(PATIENCE, self.stream.flush()).await?
+        timeout(TIMEOUT, self.stream.flush()).await?
     }
 }
 

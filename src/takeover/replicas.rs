@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::trouble::Trouble;
+use super::error::TakeoverError;
 use crate::domain::types::{BrokerId, TopicPartition, by_topic};
 use crate::kafka::admin::Refusal;
 use crate::kafka::cluster::{Cluster, Lane, Metadata, Topics};
@@ -32,15 +32,15 @@ pub(super) struct Replicas<'a> {
 }
 
 /// Checks the error code of a whole request.
-fn check<R: Request>(code: ErrorCode, message: Option<Arc<str>>) -> Result<(), Trouble> {
+fn check<R: Request>(code: ErrorCode, message: Option<Arc<str>>) -> Result<(), TakeoverError> {
     let refusal = Refusal { code, message };
     let message = format!("the destination refuses {}: {refusal}", R::NAME);
     match code {
         ErrorCode::NONE => Ok(()),
-        ErrorCode::CLUSTER_AUTHORIZATION_FAILED => Err(Trouble::Refused(format!(
+        ErrorCode::CLUSTER_AUTHORIZATION_FAILED => Err(TakeoverError::Refused(format!(
             "{message}; grant Alter and Describe on the cluster"
         ))),
-        _ => Err(Trouble::Passing(message)),
+        _ => Err(TakeoverError::Passing(message)),
     }
 }
 
@@ -50,25 +50,26 @@ impl Replicas<'_> {
     }
 
     /// The present metadata of these topics.
-    pub(super) async fn metadata(&self, topics: Topics) -> Result<Arc<Metadata>, Trouble> {
+    pub(super) async fn metadata(&self, topics: Topics) -> Result<Arc<Metadata>, TakeoverError> {
         let metadata = self.cluster.refresh(topics).await;
-        metadata
-            .map_err(|error| Trouble::passing("the destination does not list its topics", &error))
+        metadata.map_err(|error| {
+            TakeoverError::retriable("the destination does not list its topics", &error)
+        })
     }
 
-    async fn call<R: Request>(&self, request: &R) -> Result<R::Response, Trouble> {
+    async fn call<R: Request>(&self, request: &R) -> Result<R::Response, TakeoverError> {
         let connection = self.cluster.any(Lane::Control).await;
-        let connection =
-            connection.map_err(|error| Trouble::passing("cannot reach the destination", &error))?;
-        let answer = connection.call(request, self.timeout).await;
-        answer.map_err(|error| Trouble::passing("the destination did not answer", &error))
+        let connection = connection
+            .map_err(|error| TakeoverError::retriable("cannot reach the destination", &error))?;
+        let response = connection.call(request, self.timeout).await;
+        response.map_err(|error| TakeoverError::retriable("the destination did not answer", &error))
     }
 
     /// Gives each partition these replicas; `None` cancels a pending change. Returns the refusals.
     pub(super) async fn assign(
         &self,
         parts: Vec<(TopicPartition, Option<Vec<BrokerId>>)>,
-    ) -> Result<Vec<(TopicPartition, Refusal)>, Trouble> {
+    ) -> Result<Vec<(TopicPartition, Refusal)>, TakeoverError> {
         let partitions = parts.iter().map(|(tp, replicas)| {
             let partition = ReassignablePartition {
                 partition_index: tp.partition,
@@ -85,10 +86,10 @@ impl Replicas<'_> {
             topics,
             ..AlterPartitionReassignmentsRequest::default()
         };
-        let answer = self.call(&request).await?;
-        check::<AlterPartitionReassignmentsRequest>(answer.error_code, answer.error_message)?;
+        let response = self.call(&request).await?;
+        check::<AlterPartitionReassignmentsRequest>(response.error_code, response.error_message)?;
         let mut refusals = Vec::new();
-        for topic in answer.responses {
+        for topic in response.responses {
             for partition in topic.partitions {
                 if let Err(code) = partition.error_code.ok() {
                     let refusal = Refusal {
@@ -103,12 +104,12 @@ impl Replicas<'_> {
         Ok(refusals)
     }
 
-    /// Asks for an election in each partition. What comes of it shows in the metadata.
+    /// Requests an election in each partition. What comes of it shows in the metadata.
     pub(super) async fn elect(
         &self,
         election: Election,
         parts: &[TopicPartition],
-    ) -> Result<(), Trouble> {
+    ) -> Result<(), TakeoverError> {
         let partitions = parts.iter().map(|tp| (tp, tp.partition));
         let topics = by_topic(partitions, |topic, partitions| TopicPartitions {
             topic,
@@ -122,15 +123,15 @@ impl Replicas<'_> {
             topic_partitions: Some(topics),
             timeout_ms: self.timeout_ms(),
         };
-        let answer = self.call(&request).await?;
-        check::<ElectLeadersRequest>(answer.error_code, None)
+        let response = self.call(&request).await?;
+        check::<ElectLeadersRequest>(response.error_code, None)
     }
 
     /// A partition among these whose replicas are being changed, if there is one.
     pub(super) async fn pending(
         &self,
         parts: &[TopicPartition],
-    ) -> Result<Option<TopicPartition>, Trouble> {
+    ) -> Result<Option<TopicPartition>, TakeoverError> {
         let partitions = parts.iter().map(|tp| (tp, tp.partition));
         let topics = by_topic(partitions, |name, partition_indexes| {
             ListPartitionReassignmentsTopics {
@@ -142,9 +143,9 @@ impl Replicas<'_> {
             timeout_ms: self.timeout_ms(),
             topics: Some(topics),
         };
-        let answer = self.call(&request).await?;
-        check::<ListPartitionReassignmentsRequest>(answer.error_code, answer.error_message)?;
-        let found = answer.topics.into_iter().find_map(|topic| {
+        let response = self.call(&request).await?;
+        check::<ListPartitionReassignmentsRequest>(response.error_code, response.error_message)?;
+        let found = response.topics.into_iter().find_map(|topic| {
             let partition = topic.partitions.first()?.partition_index;
             Some(TopicPartition {
                 topic: topic.name,
@@ -155,8 +156,8 @@ impl Replicas<'_> {
     }
 
     /// Removes a broker from the cluster.
-    pub(super) async fn unregister(&self, broker_id: BrokerId) -> Result<(), Trouble> {
-        let answer = self.call(&UnregisterBrokerRequest { broker_id }).await?;
-        check::<UnregisterBrokerRequest>(answer.error_code, answer.error_message)
+    pub(super) async fn unregister(&self, broker_id: BrokerId) -> Result<(), TakeoverError> {
+        let response = self.call(&UnregisterBrokerRequest { broker_id }).await?;
+        check::<UnregisterBrokerRequest>(response.error_code, response.error_message)
     }
 }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::Cut;
-use super::trouble::Trouble;
+use super::error::TakeoverError;
 use crate::domain::takeover::{Tiering, Uncuttable, Uploads};
 use crate::domain::types::{BrokerId, LeaderEpoch};
 use crate::kafka::admin::{describe_configs, effective};
@@ -27,16 +27,16 @@ pub(super) async fn tiering(
     cluster: &Cluster,
     topic: &Arc<str>,
     timeout: Duration,
-) -> Result<Tiering, Trouble> {
+) -> Result<Tiering, TakeoverError> {
     let what = format!("the destination does not say whether {topic} has tiered storage");
     let connection = cluster.any(Lane::Control).await;
-    let connection = connection.map_err(|error| Trouble::passing(&what, &error))?;
+    let connection = connection.map_err(|error| TakeoverError::retriable(&what, &error))?;
     let found = describe_configs(&connection, std::slice::from_ref(topic), timeout).await;
-    let mut found = found.map_err(|error| Trouble::passing(&what, &error))?;
+    let mut found = found.map_err(|error| TakeoverError::retriable(&what, &error))?;
     match found.pop() {
         Some((_, Ok(configs))) => Ok(Tiering::of(&effective(&configs))),
-        Some((_, Err(refusal))) => Err(Trouble::passing(&what, &refusal)),
-        None => Err(Trouble::Passing(what)),
+        Some((_, Err(refusal))) => Err(TakeoverError::retriable(&what, &refusal)),
+        None => Err(TakeoverError::Passing(what)),
     }
 }
 
@@ -47,12 +47,12 @@ pub(super) async fn check_replica(
     cut: &Cut,
     tiering: Tiering,
     timeout: Duration,
-) -> Result<(), Trouble> {
+) -> Result<(), TakeoverError> {
     let Cut {
         partition, from, ..
     } = cut;
     let refused = |cause: Uncuttable| {
-        Trouble::Refused(format!(
+        TakeoverError::Refused(format!(
             "{partition} has tiered storage and cannot be cut at offset {from}: {cause}; set on_divergence = \"recreate\", then run \
              truemirror recover"
         ))
@@ -64,7 +64,7 @@ pub(super) async fn check_replica(
     }
     let what = format!("broker {broker} does not say how much of {partition} is uploaded");
     let connection = cluster.broker(broker, Lane::Control).await;
-    let connection = connection.map_err(|error| Trouble::passing(&what, &error))?;
+    let connection = connection.map_err(|error| TakeoverError::retriable(&what, &error))?;
     let offset = async |timestamp| {
         let request = ListTieredOffsetsRequest {
             replica_id: ANY_REPLICA,
@@ -81,13 +81,16 @@ pub(super) async fn check_replica(
         let response = connection.call(&request, timeout).await;
         let response = response.map_err(|error| match error {
             RequestError::UnsupportedVersion(_) => refused(Uncuttable::Unknown),
-            error => Trouble::passing(&what, &error),
+            error => TakeoverError::retriable(&what, &error),
         })?;
-        let mut answers = response.topics.iter().flat_map(|topic| &topic.partitions);
-        match answers.next() {
-            Some(answer) if answer.error_code.is_none() => Ok(answer.offset),
-            Some(answer) => Err(Trouble::Passing(format!("{what}: {}", answer.error_code))),
-            None => Err(Trouble::Passing(what.clone())),
+        let mut results = response.topics.iter().flat_map(|topic| &topic.partitions);
+        match results.next() {
+            Some(result) if result.error_code.is_none() => Ok(result.offset),
+            Some(result) => Err(TakeoverError::Passing(format!(
+                "{what}: {}",
+                result.error_code
+            ))),
+            None => Err(TakeoverError::Passing(what.clone())),
         }
     };
     // In this order, an upload between two requests cannot hide.

@@ -52,7 +52,7 @@ impl RawBatch {
 
 /// Why a batch cannot be used.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
-pub enum BatchFault {
+pub enum BatchErrorKind {
     /// The length field is negative or smaller than a header.
     #[error("impossible batch length {length}")]
     Length {
@@ -118,7 +118,7 @@ pub struct BatchError {
     /// First byte of the batch in the buffer.
     pub position: usize,
     /// The fault.
-    pub fault: BatchFault,
+    pub fault: BatchErrorKind,
 }
 
 /// The last batch of a buffer is not complete. This is normal, because the broker cuts at the fetch size.
@@ -127,7 +127,7 @@ pub struct CutOff {
     /// How many bytes of it are there.
     pub available_bytes: usize,
     /// How many it has in all, at most the walk's limit; `None` if even its length was cut off.
-    /// If it is also the first batch of the answer, the fetch size must grow to this.
+    /// If it is also the first batch of the response, the fetch size must grow to this.
     pub wanted_bytes: Option<usize>,
 }
 
@@ -168,30 +168,30 @@ impl Batches {
     }
 
     /// The size of the batch in front if all of it is there.
-    fn complete_size(&mut self) -> Result<Option<usize>, BatchFault> {
+    fn complete_size(&mut self) -> Result<Option<usize>, BatchErrorKind> {
         let mut front: &[u8] = &self.rest;
         let (Ok(_base_offset), Ok(length)) = (front.try_get_i64(), front.try_get_i32()) else {
             self.stop_at_cut(None);
             return Ok(None);
         };
-        let counted = usize::try_from(length).map_err(|_| BatchFault::Length { length })?;
+        let counted = usize::try_from(length).map_err(|_| BatchErrorKind::Length { length })?;
         if counted < SMALLEST_LEGACY_LENGTH {
-            return Err(BatchFault::Length { length });
+            return Err(BatchErrorKind::Length { length });
         }
         // The magic comes before any other check: what the rest means depends on it.
         if let (Ok(_leader_epoch), Ok(magic)) = (front.try_get_i32(), front.try_get_i8()) {
             match magic {
                 MAGIC => {}
-                0 | 1 => return Err(BatchFault::LegacyFormat { magic }),
-                _ => return Err(BatchFault::UnknownFormat { magic }),
+                0 | 1 => return Err(BatchErrorKind::LegacyFormat { magic }),
+                _ => return Err(BatchErrorKind::UnknownFormat { magic }),
             }
             if counted < HEADER_BYTES - LENGTH_PREFIX_BYTES {
-                return Err(BatchFault::Length { length });
+                return Err(BatchErrorKind::Length { length });
             }
         }
         let size_bytes = counted.saturating_add(LENGTH_PREFIX_BYTES);
         if size_bytes > self.limit_bytes {
-            return Err(BatchFault::TooLarge {
+            return Err(BatchErrorKind::TooLarge {
                 size_bytes,
                 limit_bytes: self.limit_bytes,
             });
@@ -203,18 +203,18 @@ impl Batches {
         Ok(Some(size_bytes))
     }
 
-    fn step(&mut self) -> Result<Option<RawBatch>, BatchFault> {
+    fn step(&mut self) -> Result<Option<RawBatch>, BatchErrorKind> {
         let Some(size_bytes) = self.complete_size()? else {
             return Ok(None);
         };
         let Some((header, stored)) = parse_header(&self.rest, size_bytes) else {
             // Not reachable: a complete batch is never shorter than its header.
-            return Err(BatchFault::Length { length: 0 });
+            return Err(BatchErrorKind::Length { length: 0 });
         };
         let covered = self.rest.get(CRC_START..size_bytes).unwrap_or_default();
         let computed = crc32c::crc32c(covered);
         if computed != stored {
-            return Err(BatchFault::Crc { stored, computed });
+            return Err(BatchErrorKind::Crc { stored, computed });
         }
         check_header(&header)?;
         let bytes = self.rest.split_to(size_bytes);
@@ -272,7 +272,7 @@ fn parse_header(mut bytes: &[u8], size_bytes: usize) -> Option<(BatchHeader, u32
 }
 
 /// Checks the fields that must be right in any batch, whatever its records are.
-fn check_header(header: &BatchHeader) -> Result<(), BatchFault> {
+fn check_header(header: &BatchHeader) -> Result<(), BatchErrorKind> {
     let BatchHeader {
         base_offset,
         last_offset_delta,
@@ -284,13 +284,13 @@ fn check_header(header: &BatchHeader) -> Result<(), BatchFault> {
         .checked_add(i64::from(last_offset_delta))
         .and_then(|last| last.checked_add(1));
     if base_offset < 0 || last_offset_delta < 0 || end.is_none() {
-        return Err(BatchFault::Offsets {
+        return Err(BatchErrorKind::Offsets {
             base_offset,
             last_offset_delta,
         });
     }
     let payload_bytes = header.size_bytes.saturating_sub(HEADER_BYTES);
-    let impossible = BatchFault::RecordCount {
+    let impossible = BatchErrorKind::RecordCount {
         record_count,
         last_offset_delta,
         payload_bytes,
@@ -378,6 +378,8 @@ fn assemble(header: &BatchHeader, covered: &[u8], crc: u32, payload_bytes: usize
     bytes.freeze()
 }
 
+renamed!(BatchFault = BatchErrorKind);
+
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;
@@ -462,7 +464,7 @@ mod tests {
 
     #[test]
     fn fixtures_that_a_walk_refuses() {
-        let count = |record_count, payload_bytes| BatchFault::RecordCount {
+        let count = |record_count, payload_bytes| BatchErrorKind::RecordCount {
             record_count,
             last_offset_delta: 0,
             payload_bytes,
@@ -471,7 +473,7 @@ mod tests {
             (
                 "F11_bad_crc",
                 90,
-                BatchFault::Crc {
+                BatchErrorKind::Crc {
                     stored: 0xe99b_8dd9,
                     computed: 0xe99b_8dd8,
                 },
@@ -481,9 +483,9 @@ mod tests {
             (
                 "F15_negative_batch_len",
                 130,
-                BatchFault::Length { length: -1 },
+                BatchErrorKind::Length { length: -1 },
             ),
-            ("F16_magic3", 80, BatchFault::UnknownFormat { magic: 3 }),
+            ("F16_magic3", 80, BatchErrorKind::UnknownFormat { magic: 3 }),
         ] {
             // A good batch in front is still yielded, and nothing behind the bad one is.
             let front = plain(5);
@@ -532,7 +534,7 @@ mod tests {
             let (good, bad, _) = walk([bytes.freeze(), plain(8)].concat().into());
             assert!(good.is_empty());
             let error = bad.unwrap();
-            assert_eq!(error.fault, BatchFault::LegacyFormat { magic });
+            assert_eq!(error.fault, BatchErrorKind::LegacyFormat { magic });
             assert_eq!(error.base_offset, 7);
             assert!(
                 error
@@ -545,18 +547,18 @@ mod tests {
     #[test]
     fn impossible_headers_under_a_right_crc() {
         let batch = plain(5);
-        let offsets = |base_offset, last_offset_delta| BatchFault::Offsets {
+        let offsets = |base_offset, last_offset_delta| BatchErrorKind::Offsets {
             base_offset,
             last_offset_delta,
         };
         let payload_bytes = batch.len() - HEADER_BYTES;
-        let count = |record_count, last_offset_delta| BatchFault::RecordCount {
+        let count = |record_count, last_offset_delta| BatchErrorKind::RecordCount {
             record_count,
             last_offset_delta,
             payload_bytes,
         };
         let many = patched(&batch, 23, &99_999_i32.to_be_bytes());
-        for (bytes, fault) in [
+        for (bytes, error) in [
             (patched(&batch, 0, &(-1_i64).to_be_bytes()), offsets(-1, 2)),
             (
                 patched(&batch, 0, &(i64::MAX - 2).to_be_bytes()),
@@ -570,20 +572,20 @@ mod tests {
             ),
             (
                 patched(&batch, 8, &48_i32.to_be_bytes()),
-                BatchFault::Length { length: 48 },
+                BatchErrorKind::Length { length: 48 },
             ),
             (
                 patched(&batch, 8, &13_i32.to_be_bytes()),
-                BatchFault::Length { length: 13 },
+                BatchErrorKind::Length { length: 13 },
             ),
         ] {
-            assert_eq!(walk(bytes).1.unwrap().fault, fault);
+            assert_eq!(walk(bytes).1.unwrap().fault, error);
         }
         let size_bytes = batch.len();
         let mut small = Batches::new(batch.slice(..30), size_bytes - 1);
         assert_eq!(
             small.next().unwrap().unwrap_err().fault,
-            BatchFault::TooLarge {
+            BatchErrorKind::TooLarge {
                 size_bytes,
                 limit_bytes: size_bytes - 1
             }
@@ -649,7 +651,7 @@ mod tests {
         }
 
         #[test]
-        fn a_new_header_changes_only_what_it_should(
+        fn a_new_header_changes_only_its_own_fields(
             count in 1_usize..20, producer_id in 0_i64.., epoch in 0_i16.., sequence in 0_i32..,
             codec in crate::wire::records::tests::any_codec(),
         ) {

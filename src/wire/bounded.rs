@@ -422,8 +422,8 @@ impl Writer {
     /// The segments in order, or the first value that did not fit the format. The first segment is writable, so
     /// that a frame's length can be filled in.
     pub fn finish(mut self) -> Result<(BytesMut, Vec<Bytes>), EncodeError> {
-        if let Some(fault) = self.fault {
-            return Err(fault);
+        if let Some(error) = self.fault {
+            return Err(error);
         }
         match self.head {
             None => Ok((self.tail, self.shared)),
@@ -581,7 +581,7 @@ impl Writer {
                     self.put_uvarint(size);
                     self.tail.put_slice(&bytes);
                 }
-                (Err(fault), _) => self.fault = self.fault.take().or(Some(fault)),
+                (Err(error), _) => self.fault = self.fault.take().or(Some(error)),
                 (Ok(_), Err(_)) => {
                     self.fault = self.fault.take().or(Some(EncodeError::TooLong {
                         what: "tagged field",
@@ -643,16 +643,16 @@ mod tests {
         ];
         for (compact, bytes) in hostile {
             let mut reader = Reader::new(Bytes::copy_from_slice(bytes));
-            let answer = reader.array(compact, 1, Reader::i8);
+            let response = reader.array(compact, 1, Reader::i8);
             assert!(
-                matches!(answer, Err(DecodeError::Count { .. })),
-                "{answer:?}"
+                matches!(response, Err(DecodeError::Count { .. })),
+                "{response:?}"
             );
         }
     }
 
     #[test]
-    fn null_negative_and_broken_strings_are_told_apart() {
+    fn null_negative_and_broken_strings_are_distinguished() {
         let cases: [(bool, &[u8], bool); 5] = [
             (true, &[0], true),
             (false, &[0xff, 0xff], true),
@@ -673,7 +673,7 @@ mod tests {
     }
 
     #[test]
-    fn long_slices_stay_what_they_are_and_short_ones_join_the_framing() {
+    fn long_slices_are_not_copied_and_short_slices_join_the_framing() {
         let long = Bytes::from(vec![7; COPIED_BELOW_BYTES]);
         let short = Bytes::from_static(b"short");
         let mut writer = Writer::new();

@@ -91,7 +91,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn it_is_what_a_look_at_all_bytes_gives(
+        fn the_new_crc_equals_the_crc_of_all_bytes(
             heads in (0_usize..50).prop_flat_map(|length| {
                 let head = || prop::collection::vec(any::<u8>(), length);
                 (head(), head())

@@ -34,7 +34,7 @@ impl ErrorCode {
     /// KIP-1279's `CLUSTER_MIRROR_ALREADY_EXISTS`. Kafka has given this number to `CONTROLLER_ID_NOT_REGISTERED` since.
     pub const CLUSTER_MIRROR_ALREADY_EXISTS: Self = Self(136);
 
-    /// The name of the code in an answer to a mirror call (KIP-1279). Two numbers mean something else in Kafka 4.4.
+    /// The name of the code in a response to a mirror call (KIP-1279). Two numbers mean something else in Kafka 4.4.
     pub fn mirror_name(self) -> Option<&'static str> {
         match self {
             Self::READ_ONLY_TOPIC => Some("READ_ONLY_TOPIC"),

@@ -9,7 +9,7 @@ use bytes::{Buf, Bytes};
 use super::bounded::{DecodeError, EncodeError, Reader, Writer};
 use super::schema::{Message, Request};
 
-/// The key of ApiVersions. Its response always has header version 0, so that a client can read the answer of a broker
+/// The key of ApiVersions. Its response always has header version 0, so that a client can read the response of a broker
 /// that does not know the version asked for (KIP-511).
 pub const API_VERSIONS: i16 = 18;
 
@@ -140,7 +140,7 @@ pub struct RequestHeader {
     pub api_key: i16,
     /// The version of the API.
     pub version: i16,
-    /// The number that the answer must repeat.
+    /// The number that the response must repeat.
     pub correlation_id: i32,
     /// The client id.
     pub client_id: Option<Arc<str>>,
@@ -173,7 +173,7 @@ fn response_header_is_flexible<R: Request>(version: i16) -> bool {
     R::API_KEY != API_VERSIONS && R::flexible(version)
 }
 
-/// The answer to a request `R` of `version`: frame for a listener or a fake broker.
+/// The response to a request `R` of `version`: frame for a listener or a fake broker.
 pub fn encode_response<R: Request>(
     response: &R::Response,
     version: i16,
@@ -196,7 +196,7 @@ pub fn response_correlation_id(r: &mut Reader) -> Result<i32, DecodeError> {
     r.i32()
 }
 
-/// Reads the answer to a request `R` of `version`, from behind the correlation id on.
+/// Reads the response to a request `R` of `version`, from behind the correlation id on.
 pub fn decode_response<R: Request>(
     version: i16,
     r: &mut Reader,

@@ -255,7 +255,7 @@ mod tests {
     }
 
     #[test]
-    fn what_follows_continues_with_the_epoch_of_the_last_batch() {
+    fn the_next_batch_continues_with_the_epoch_of_the_last_batch() {
         let in_epoch = |epoch| BatchOptions {
             partition_leader_epoch: LeaderEpoch(epoch),
             ..BatchOptions::plain(Codec::None)

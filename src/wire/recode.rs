@@ -193,7 +193,7 @@ mod tests {
     }
 
     #[test]
-    fn what_would_be_too_large_is_cut_and_one_record_stays_whole() {
+    fn a_batch_that_is_too_large_is_split_and_one_record_stays_whole() {
         let records = some_records(0, 8);
         let batch = only(encode_batch(&records, 0, &BatchOptions::plain(Codec::None)).unwrap());
         let limits = RecodeLimits {

@@ -87,13 +87,13 @@ pub enum RecordsError {
         /// Which record, from 0; the record count if bytes follow the last one.
         index: usize,
         /// What is wrong.
-        fault: RecordFault,
+        fault: RecordErrorKind,
     },
 }
 
 /// What is wrong with a record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
-pub enum RecordFault {
+pub enum RecordErrorKind {
     /// The bytes end before the record does.
     #[error("cut off")]
     CutOff,
@@ -180,7 +180,7 @@ impl Records {
         })
     }
 
-    fn malformed(&self, fault: RecordFault) -> RecordsError {
+    fn malformed(&self, fault: RecordErrorKind) -> RecordsError {
         RecordsError::Malformed {
             base_offset: self.header.base_offset,
             index: self.read,
@@ -192,19 +192,19 @@ impl Records {
         if self.read == self.count {
             return match self.rest.len() {
                 0 => Ok(None),
-                bytes => Err(self.malformed(RecordFault::Surplus { bytes })),
+                bytes => Err(self.malformed(RecordErrorKind::Surplus { bytes })),
             };
         }
         let left = self.count.saturating_sub(self.read);
         if left.saturating_mul(SMALLEST_RECORD_BYTES) > self.rest.len() {
-            return Err(self.malformed(RecordFault::CutOff));
+            return Err(self.malformed(RecordErrorKind::CutOff));
         }
         match self.record() {
             Ok(record) => {
                 self.read = self.read.saturating_add(1);
                 Ok(Some(record))
             }
-            Err(RecordStop::Fault(fault)) => Err(self.malformed(fault)),
+            Err(RecordStop::Fault(error)) => Err(self.malformed(error)),
             Err(RecordStop::TooManyHeaders) => Err(RecordsError::TooLarge {
                 base_offset: self.header.base_offset,
                 size_bytes: self.header.size_bytes,
@@ -214,13 +214,13 @@ impl Records {
     }
 
     fn record(&mut self) -> Result<Record, RecordStop> {
-        let mut body = take_bytes(&mut self.rest)?.ok_or(RecordFault::Length { length: -1 })?;
+        let mut body = take_bytes(&mut self.rest)?.ok_or(RecordErrorKind::Length { length: -1 })?;
         let body = &mut body;
-        let _attributes = body.try_get_i8().map_err(|_| RecordFault::CutOff)?;
+        let _attributes = body.try_get_i8().map_err(|_| RecordErrorKind::CutOff)?;
         let timestamp_delta = take_varlong(body)?;
         let delta = take_varint(body)?;
         if delta < self.lowest_delta || delta > self.header.last_offset_delta {
-            return Err(RecordFault::OffsetDelta { delta }.into());
+            return Err(RecordErrorKind::OffsetDelta { delta }.into());
         }
         self.lowest_delta = delta.saturating_add(1);
         let timestamp = if self.header.has(BatchHeader::LOG_APPEND_TIME) {
@@ -234,7 +234,7 @@ impl Records {
         let value = take_bytes(body)?;
         let headers = take_headers(body, self.limit)?;
         if !body.is_empty() {
-            return Err(RecordFault::Surplus { bytes: body.len() }.into());
+            return Err(RecordErrorKind::Surplus { bytes: body.len() }.into());
         }
         let offset = self.header.base_offset.saturating_add(i64::from(delta));
         Ok(Record {
@@ -263,20 +263,20 @@ impl Iterator for Records {
 impl std::iter::FusedIterator for Records {}
 
 enum RecordStop {
-    Fault(RecordFault),
+    Fault(RecordErrorKind),
     TooManyHeaders,
 }
 
-impl From<RecordFault> for RecordStop {
-    fn from(fault: RecordFault) -> Self {
-        Self::Fault(fault)
+impl From<RecordErrorKind> for RecordStop {
+    fn from(error: RecordErrorKind) -> Self {
+        Self::Fault(error)
     }
 }
 
 /// A header list costs far more memory than its bytes, so it is charged against the limit before it grows.
 fn take_headers(body: &mut Bytes, limit: usize) -> Result<Vec<Header>, RecordStop> {
     let count = take_varint(body)?;
-    let impossible = RecordFault::HeaderCount { count };
+    let impossible = RecordErrorKind::HeaderCount { count };
     let wanted = usize::try_from(count).map_err(|_| impossible)?;
     if wanted.saturating_mul(SMALLEST_HEADER_BYTES) > body.len() {
         return Err(impossible.into());
@@ -286,7 +286,7 @@ fn take_headers(body: &mut Bytes, limit: usize) -> Result<Vec<Header>, RecordSto
     }
     let mut headers = Vec::with_capacity(wanted);
     for _ in 0..wanted {
-        let key = take_bytes(body)?.ok_or(RecordFault::Length { length: -1 })?;
+        let key = take_bytes(body)?.ok_or(RecordErrorKind::Length { length: -1 })?;
         let value = take_bytes(body)?;
         headers.push(Header { key, value });
     }
@@ -294,46 +294,46 @@ fn take_headers(body: &mut Bytes, limit: usize) -> Result<Vec<Header>, RecordSto
 }
 
 /// A length and that many bytes; -1 is null.
-fn take_bytes(from: &mut Bytes) -> Result<Option<Bytes>, RecordFault> {
+fn take_bytes(from: &mut Bytes) -> Result<Option<Bytes>, RecordErrorKind> {
     let length = take_varint(from)?;
     if length == -1 {
         return Ok(None);
     }
-    let bytes = usize::try_from(length).map_err(|_| RecordFault::Length { length })?;
+    let bytes = usize::try_from(length).map_err(|_| RecordErrorKind::Length { length })?;
     if bytes > from.len() {
-        return Err(RecordFault::CutOff);
+        return Err(RecordErrorKind::CutOff);
     }
     Ok(Some(from.split_to(bytes)))
 }
 
 /// At most five bytes (`ByteUtils.readVarint`); bits beyond the 32nd are refused.
-pub(super) fn take_varint(from: &mut impl Buf) -> Result<i32, RecordFault> {
-    let raw = u32::try_from(take_unsigned(from, 5)?).map_err(|_| RecordFault::Varint)?;
+pub(super) fn take_varint(from: &mut impl Buf) -> Result<i32, RecordErrorKind> {
+    let raw = u32::try_from(take_unsigned(from, 5)?).map_err(|_| RecordErrorKind::Varint)?;
     Ok((raw >> 1).cast_signed() ^ -(raw & 1).cast_signed())
 }
 
 /// At most ten bytes (`ByteUtils.readVarlong`).
-pub(super) fn take_varlong(from: &mut impl Buf) -> Result<i64, RecordFault> {
+pub(super) fn take_varlong(from: &mut impl Buf) -> Result<i64, RecordErrorKind> {
     let raw = take_unsigned(from, 10)?;
     Ok((raw >> 1).cast_signed() ^ -(raw & 1).cast_signed())
 }
 
-fn take_unsigned(from: &mut impl Buf, max_bytes: u32) -> Result<u64, RecordFault> {
+fn take_unsigned(from: &mut impl Buf, max_bytes: u32) -> Result<u64, RecordErrorKind> {
     let mut value = 0_u64;
     for place in 0..max_bytes {
-        let byte = from.try_get_u8().map_err(|_| RecordFault::CutOff)?;
+        let byte = from.try_get_u8().map_err(|_| RecordErrorKind::CutOff)?;
         let shift = place * 7;
         let part = u64::from(byte & 0x7f);
         let placed = part << shift;
         if placed >> shift != part {
-            return Err(RecordFault::Varint);
+            return Err(RecordErrorKind::Varint);
         }
         value |= placed;
         if byte & 0x80 == 0 {
             return Ok(value);
         }
     }
-    Err(RecordFault::Varint)
+    Err(RecordErrorKind::Varint)
 }
 
 /// True for the control batch that ends a transaction by aborting it (`ControlRecordType`: version, then type).
@@ -681,7 +681,7 @@ pub(in crate::wire) mod tests {
                 RecordsError::Malformed {
                     base_offset: 110,
                     index: 0,
-                    fault: RecordFault::HeaderCount {
+                    fault: RecordErrorKind::HeaderCount {
                         count: 1_073_741_823
                     }
                 }
@@ -824,36 +824,39 @@ pub(in crate::wire) mod tests {
         assert_eq!(fault(&good, 1), None);
         assert_eq!(
             fault(&[&good[..], &[9]].concat(), 1),
-            Some(RecordFault::Surplus { bytes: 1 })
+            Some(RecordErrorKind::Surplus { bytes: 1 })
         );
         assert_eq!(
             fault(&[14, 0, 0, 0, 1, 1, 0, 0], 1),
-            Some(RecordFault::Surplus { bytes: 1 })
+            Some(RecordErrorKind::Surplus { bytes: 1 })
         );
-        assert_eq!(fault(&[14, 0, 0, 0, 1, 1, 0], 1), Some(RecordFault::CutOff));
+        assert_eq!(
+            fault(&[14, 0, 0, 0, 1, 1, 0], 1),
+            Some(RecordErrorKind::CutOff)
+        );
         assert_eq!(
             fault(&[12, 0, 0, 2, 1, 1, 0], 1),
-            Some(RecordFault::OffsetDelta { delta: 1 })
+            Some(RecordErrorKind::OffsetDelta { delta: 1 })
         );
         assert_eq!(
             fault(&[good, good].concat(), 2),
-            Some(RecordFault::OffsetDelta { delta: 0 })
+            Some(RecordErrorKind::OffsetDelta { delta: 0 })
         );
         assert_eq!(
             fault(&[12, 0, 0, 0, 3, 1, 0], 1),
-            Some(RecordFault::Length { length: -2 })
+            Some(RecordErrorKind::Length { length: -2 })
         );
         assert_eq!(
             fault(&[1, 0, 0, 0, 1, 1, 0], 1),
-            Some(RecordFault::Length { length: -1 })
+            Some(RecordErrorKind::Length { length: -1 })
         );
         assert_eq!(
             fault(&[12, 0, 0, 0, 1, 1, 1], 1),
-            Some(RecordFault::HeaderCount { count: -1 })
+            Some(RecordErrorKind::HeaderCount { count: -1 })
         );
         assert_eq!(
             fault(&[255, 255, 255, 255, 255, 0, 0], 1),
-            Some(RecordFault::Varint)
+            Some(RecordErrorKind::Varint)
         );
     }
 
@@ -966,7 +969,7 @@ pub(in crate::wire) mod tests {
 
     proptest! {
         #[test]
-        fn what_was_written_is_read((bytes, records) in any_batch()) {
+        fn records_survive_a_round_trip((bytes, records) in any_batch()) {
             prop_assert_eq!(decode(bytes).unwrap(), records);
         }
 
@@ -1003,3 +1006,5 @@ pub(in crate::wire) mod tests {
         }
     }
 }
+
+renamed!(RecordFault = RecordErrorKind);

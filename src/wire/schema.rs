@@ -75,7 +75,7 @@ pub trait Message: Field + Send + Sync + 'static {
     }
 }
 
-/// A message that asks for an answer.
+/// A message that asks for a response.
 pub trait Request: Message {
     /// The number of the API (`ApiKeys`).
     const API_KEY: i16;

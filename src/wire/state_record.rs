@@ -790,7 +790,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_later_version_writes_is_named_and_not_taken() {
+    fn records_of_a_later_version_are_named_and_not_applied() {
         let (key, value) = encode(&samples()[2]).unwrap();
         let mut newer = value.clone().unwrap().to_vec();
         newer[1] = 99;

@@ -225,7 +225,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn what_is_missing_is_created_and_only_ours_are_removed() {
+    fn missing_acls_are_created_and_only_ours_are_removed() {
         // (source, destination, ours; create, own before, remove, forget); rules on X are not meant by the configuration.
         for (source, destination, owned, create, own, remove, forget) in [
             ("", "", "", "", "", "", ""),
@@ -394,7 +394,7 @@ pub(crate) mod tests {
 
     proptest! {
         #[test]
-        fn rounds_converge_and_leave_alone_what_is_anothers(steps in prop::collection::vec(step(), 0..40)) {
+        fn rounds_converge_and_leave_foreign_acls_alone(steps in prop::collection::vec(step(), 0..40)) {
             let (mut source, mut destination, mut owned) =
                 (BTreeSet::new(), BTreeSet::new(), BTreeSet::new());
             // ACLs that an admin has created while there was no record of them.

@@ -114,7 +114,7 @@ mod tests {
     }
 
     #[test]
-    fn what_the_source_has_is_set_and_the_rest_stays() {
+    fn quotas_of_the_source_are_set_and_others_stay() {
         const RATE: &str = "producer_byte_rate";
         let cases: [(&str, Cluster<'_>, Cluster<'_>, &[&str]); 8] = [
             ("nothing", &[], &[], &[]),

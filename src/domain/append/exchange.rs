@@ -75,7 +75,7 @@ pub struct Send {
     pub producer_epoch: ProducerEpoch,
     /// Sequence of the first record.
     pub base_sequence: Sequence,
-    /// True if this batch must be replicated before the answer, whatever the configuration says.
+    /// True if this batch must be replicated before the response, whatever the configuration says.
     pub acks_all: bool,
 }
 
@@ -93,7 +93,7 @@ pub struct ProducerEntry {
 /// Log end and high watermark of the destination, from its leader. The log end is read first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct EndRead {
-    /// The leader epoch in the request. The leader has confirmed it with its answer.
+    /// The leader epoch in the request. The leader has confirmed it with its response.
     pub leader_epoch: LeaderEpoch,
     /// Next offset the leader will assign.
     pub log_end_offset: i64,
@@ -108,14 +108,14 @@ pub enum Response {
     Appended {
         /// The offset of the first record, as the broker reports it.
         base_offset: i64,
-        /// True if the answer has a log-append time: the batch was already in the log.
+        /// True if the response has a log-append time: the batch was already in the log.
         repeated: bool,
     },
     /// A temporary error, or one that the machine resolves by reading the log (not leader, too few replicas, sequence, epoch).
     Transient(i16),
     /// An error that this batch gets every time (too large, no key, time out of range).
     Refused(i16),
-    /// No answer: the outcome is unknown.
+    /// No response: the outcome is unknown.
     Lost,
 }
 
@@ -128,7 +128,7 @@ pub enum FillResponse {
     Error(i16),
     /// truemirror has no permission to write markers.
     Denied(i16),
-    /// No answer.
+    /// No response.
     Lost,
 }
 
@@ -228,7 +228,7 @@ pub enum ResumeCause {
     Repeated,
     /// A temporary error.
     Transient(i16),
-    /// A request got no answer.
+    /// A request got no response.
     Lost,
     /// The partition has another leader, or a new connection to its leader.
     LeaderMoved,

@@ -4,7 +4,7 @@
 //! no other request of the partition is in flight meanwhile, and the result is read from the log.
 //!
 //! With acks=1 a leader can lose acknowledged records, and fillers would take their offsets. So fillers wait until the log in front of
-//! them is replicated. The answer to a batch with acks=all proves this, or the high watermark does.
+//! them is replicated. The response to a batch with acks=all proves this, or the high watermark does.
 
 use std::time::Duration;
 
@@ -67,8 +67,8 @@ impl AppendMachine {
         }
     }
 
-    /// The answer to [`Effect::SendFillers`].
-    pub fn filled(&mut self, answer: FillResponse) -> Effect {
+    /// The response to [`Effect::SendFillers`].
+    pub fn filled(&mut self, response: FillResponse) -> Effect {
         let Phase::Filling {
             hole_end,
             step: FillStep::Sent { fence },
@@ -77,7 +77,7 @@ impl AppendMachine {
         else {
             return Effect::None;
         };
-        match answer {
+        match response {
             FillResponse::Written => {
                 let sent = if fence {
                     1
@@ -101,13 +101,13 @@ impl AppendMachine {
             }),
             FillResponse::Error(_) | FillResponse::Lost => {
                 self.left_behind = true;
-                self.doubt_fill()
+                self.resume_after_fill()
             }
         }
     }
 
-    /// Resumes after a doubt about fillers. No batches are in flight with them, so there are no answers to await.
-    pub(super) fn doubt_fill(&mut self) -> Effect {
+    /// Resumes after a doubt about fillers. No batches are in flight with them, so there are no responses to await.
+    pub(super) fn resume_after_fill(&mut self) -> Effect {
         self.cause = ResumeCause::FillDoubt;
         self.pause()
     }
@@ -160,7 +160,7 @@ impl AppendMachine {
     ) -> Effect {
         let found = end.log_end_offset;
         match step {
-            FillStep::Checking { .. } if found != self.cursor => self.doubt_fill(),
+            FillStep::Checking { .. } if found != self.cursor => self.resume_after_fill(),
             FillStep::Checking { .. } if ends => self.filled_up_to(found, hole_end, ends),
             FillStep::Checking { silent: false } => self.check_after(self.config.drain, hole_end),
             FillStep::Checking { .. } if end.high_watermark < found => {
@@ -189,10 +189,10 @@ impl AppendMachine {
             FillStep::Counting { sent, .. }
                 if found < self.cursor.saturating_add(sent) || found > hole_end =>
             {
-                self.doubt_fill()
+                self.resume_after_fill()
             }
             // A success can hide that some fillers are not replicated. No sequence would show their loss.
-            FillStep::Counting { .. } if end.high_watermark < found => self.doubt_fill(),
+            FillStep::Counting { .. } if end.high_watermark < found => self.resume_after_fill(),
             FillStep::Counting { fence, .. } => {
                 self.replicated_end = found;
                 if fence {

@@ -22,7 +22,7 @@
 //! - If the broker does not know our producer, the first sequence is the offset itself (modulo 2^31). Sequences that began at 0 again would
 //!   repeat those from before the producer expired. A leader that rebuilds its memory from the log would then take the new batch for the
 //!   old one, forever.
-//! - A log-append time in the answer shows a repetition (on a CreateTime topic, -1 means "appended now"). It is checked before the base
+//! - A log-append time in the response shows a repetition (on a CreateTime topic, -1 means "appended now"). It is checked before the base
 //!   offset, because the base offset of a repetition is an old one.
 //! - The first batch after a resume goes alone. A late request can slip in between the two reads and have the same sequences as our batch.
 //!   The broker then takes our batch for a repetition, and would accept a second batch in its place.
@@ -60,8 +60,8 @@ use crate::domain::types::{LeaderEpoch, ProducerEpoch, ProducerId, Sequence};
 enum Phase {
     /// Before `start`, and after `Fail`.
     Idle,
-    /// A doubt arose, and the remaining answers are awaited.
-    Answers,
+    /// An append had an unexpected outcome, and the remaining responses are awaited.
+    Draining,
     /// A pause before the next attempt.
     Pausing,
     /// Reads the leader epoch and the log end. If requests may have been left behind, the log end must stand still.
@@ -128,7 +128,7 @@ pub struct AppendMachine {
     in_flight: VecDeque<InFlight>,
     /// The number of waits so far.
     waits: u64,
-    /// A refusal that is reported after the other answers.
+    /// A refusal that is reported after the other responses.
     refused: Option<AppendFailure>,
     /// The end of the last joined batch that was refused. Batches below it are not joined again.
     single_below: i64,
@@ -205,7 +205,7 @@ impl AppendMachine {
         self.cause
     }
 
-    /// First offsets of the batches whose answers are awaited.
+    /// First offsets of the batches whose responses are awaited.
     pub fn unanswered(&self) -> Vec<i64> {
         let waiting = self.in_flight.iter().filter(|sent| !sent.acknowledged);
         waiting.map(|sent| sent.span.first_offset).collect()
@@ -254,12 +254,12 @@ impl AppendMachine {
                 size_bytes: batch.size_bytes,
                 limit_bytes: self.config.max_batch_bytes,
             });
-            self.phase = Phase::Answers;
-            return Err(self.answers_in());
+            self.phase = Phase::Draining;
+            return Err(self.finish_draining());
         }
         if self.is_old(self.last_timestamp, now_ms) {
             self.confirmed = false;
-            // The next batch after an old one goes alone in any case. So an old batch need not be replicated before the answer.
+            // The next batch after an old one goes alone in any case. So an old batch need not be replicated before the response.
             self.known &= self.is_old(batch.max_timestamp, now_ms);
         }
         self.last_timestamp = batch.max_timestamp.min(now_ms);
@@ -290,8 +290,8 @@ impl AppendMachine {
         })
     }
 
-    /// The answer to the batch that began at `first_offset`.
-    pub fn answered(&mut self, first_offset: i64, answer: Response) -> Effect {
+    /// The response to the batch that began at `first_offset`.
+    pub fn answered(&mut self, first_offset: i64, response: Response) -> Effect {
         let Some(at) = self
             .in_flight
             .iter()
@@ -299,7 +299,7 @@ impl AppendMachine {
         else {
             return Effect::None;
         };
-        match answer {
+        match response {
             Response::Appended {
                 base_offset,
                 repeated: false,
@@ -315,8 +315,10 @@ impl AppendMachine {
                 }
                 self.acknowledge()
             }
-            Response::Appended { repeated: true, .. } => self.doubt(at, ResumeCause::Repeated),
-            Response::Transient(code) => self.doubt(at, ResumeCause::Transient(code)),
+            Response::Appended { repeated: true, .. } => {
+                self.handle_unexpected(at, ResumeCause::Repeated)
+            }
+            Response::Transient(code) => self.handle_unexpected(at, ResumeCause::Transient(code)),
             Response::Refused(code) => {
                 let span = self.in_flight.get(at).map(|sent| sent.span);
                 if let Some(joined) = span.filter(|span| span.batches > 1) {
@@ -327,11 +329,11 @@ impl AppendMachine {
                         code,
                     });
                 }
-                self.doubt(at, ResumeCause::Transient(code))
+                self.handle_unexpected(at, ResumeCause::Transient(code))
             }
             Response::Lost => {
                 self.left_behind = true;
-                self.doubt(at, ResumeCause::Lost)
+                self.handle_unexpected(at, ResumeCause::Lost)
             }
         }
     }
@@ -343,14 +345,14 @@ impl AppendMachine {
         self.attempts = self.attempts.min(1);
         match self.phase {
             Phase::Ready => {
-                self.enter_answers(ResumeCause::LeaderMoved);
-                self.answers_in()
+                self.begin_draining(ResumeCause::LeaderMoved);
+                self.finish_draining()
             }
             // The pause was meant for the old leader.
             Phase::Pausing => self.resume(),
-            // Every other phase asks the leader next, or waits for answers of the old one.
+            // Every other phase asks the leader next, or waits for responses of the old one.
             Phase::Idle
-            | Phase::Answers
+            | Phase::Draining
             | Phase::Settling { .. }
             | Phase::ReadingProducer { .. }
             | Phase::ReadingEnd { .. }
@@ -359,7 +361,7 @@ impl AppendMachine {
         }
     }
 
-    /// The answer to [`Effect::ReadProducer`].
+    /// The response to [`Effect::ReadProducer`].
     pub fn producer_read(&mut self, entry: Option<ProducerEntry>) -> Effect {
         let Phase::ReadingProducer { leader_epoch } = self.phase else {
             return Effect::None;
@@ -371,7 +373,7 @@ impl AppendMachine {
         Effect::ReadEnd
     }
 
-    /// The answer to [`Effect::ReadEnd`].
+    /// The response to [`Effect::ReadEnd`].
     pub fn end_read(&mut self, end: EndRead) -> Effect {
         match self.phase.clone() {
             Phase::Settling {
@@ -413,7 +415,7 @@ impl AppendMachine {
                 ends,
             } => self.end_read_while_filling(hole_end, step, ends, end),
             Phase::Idle
-            | Phase::Answers
+            | Phase::Draining
             | Phase::Pausing
             | Phase::Settling { waiting: true, .. }
             | Phase::ReadingProducer { .. }
@@ -430,10 +432,10 @@ impl AppendMachine {
             }
             Phase::Filling { .. } => {
                 self.left_behind = true;
-                self.doubt_fill()
+                self.resume_after_fill()
             }
             Phase::Idle
-            | Phase::Answers
+            | Phase::Draining
             | Phase::Pausing
             | Phase::Comparing { .. }
             | Phase::Ready => Effect::None,
@@ -473,7 +475,7 @@ impl AppendMachine {
                 Effect::ReadEnd
             }
             Phase::Idle
-            | Phase::Answers
+            | Phase::Draining
             | Phase::Settling { .. }
             | Phase::ReadingProducer { .. }
             | Phase::ReadingEnd { .. }
@@ -483,7 +485,7 @@ impl AppendMachine {
         }
     }
 
-    /// The answer to [`Effect::Compare`].
+    /// The response to [`Effect::Compare`].
     pub fn compared(&mut self, comparison: Comparison) -> Effect {
         let Phase::Comparing { entry, end } = self.phase else {
             return Effect::None;
@@ -518,7 +520,7 @@ impl AppendMachine {
         now_ms.saturating_sub(timestamp) > half
     }
 
-    /// Advances over the batches that are acknowledged in order. After a doubt, resumes once all answers have arrived.
+    /// Advances over the batches that are acknowledged in order. After a doubt, resumes once all responses have arrived.
     fn acknowledge(&mut self) -> Effect {
         let before = self.acknowledged_end;
         while let Some(first) = self.in_flight.front().filter(|sent| sent.acknowledged) {
@@ -528,8 +530,8 @@ impl AppendMachine {
             }
             self.in_flight.pop_front();
         }
-        if self.phase == Phase::Answers {
-            return self.answers_in();
+        if self.phase == Phase::Draining {
+            return self.finish_draining();
         }
         if self.acknowledged_end == before {
             return Effect::None;
@@ -543,22 +545,22 @@ impl AppendMachine {
     }
 
     /// The batch at index `at` had an unexpected outcome.
-    fn doubt(&mut self, at: usize, cause: ResumeCause) -> Effect {
+    fn handle_unexpected(&mut self, at: usize, cause: ResumeCause) -> Effect {
         let _ = self.in_flight.remove(at);
-        self.enter_answers(cause);
-        self.answers_in()
+        self.begin_draining(cause);
+        self.finish_draining()
     }
 
-    fn enter_answers(&mut self, cause: ResumeCause) {
+    fn begin_draining(&mut self, cause: ResumeCause) {
         if self.phase == Phase::Ready {
             self.cause = cause;
-            self.phase = Phase::Answers;
+            self.phase = Phase::Draining;
         }
     }
 
-    /// In `Answers`: goes on once all answers have arrived.
-    fn answers_in(&mut self) -> Effect {
-        if self.phase != Phase::Answers || self.in_flight.iter().any(|sent| !sent.acknowledged) {
+    /// In `Draining`: goes on once all responses have arrived.
+    fn finish_draining(&mut self) -> Effect {
+        if self.phase != Phase::Draining || self.in_flight.iter().any(|sent| !sent.acknowledged) {
             return Effect::None;
         }
         self.in_flight.clear();
@@ -575,5 +577,4 @@ impl AppendMachine {
 mod model;
 
 renamed!(FillAnswer = FillResponse);
-
 renamed!(Answer = Response);

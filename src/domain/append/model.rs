@@ -78,7 +78,7 @@ enum Request {
         refused: bool,
         single: bool,
     },
-    /// Applied; the answer waits for the high watermark.
+    /// Applied; the response waits for the high watermark.
     Replicating {
         until: i64,
         answer: PendingResponse,
@@ -675,16 +675,16 @@ impl World {
         }
     }
 
-    fn deliver_answer(&mut self, writer: usize) {
+    fn deliver_response(&mut self, writer: usize) {
         let at = self.writers[writer].connection;
         let Some(response) = self.connections[at].responses.pop_front() else {
             return;
         };
         let effect = match response {
-            PendingResponse::Produce(first_offset, answer) => {
-                self.writers[writer].machine.answered(first_offset, answer)
+            PendingResponse::Produce(first_offset, result) => {
+                self.writers[writer].machine.answered(first_offset, result)
             }
-            PendingResponse::Fillers(answer) => self.writers[writer].machine.filled(answer),
+            PendingResponse::Fillers(result) => self.writers[writer].machine.filled(result),
         };
         self.take_effect(writer, effect);
     }
@@ -697,7 +697,7 @@ impl World {
             25..=49 => self.offer(writer),
             50..=64 => self.handle_request(connection),
             65..=79 => self.handle_request(self.writers[writer].connection),
-            80..=89 => self.deliver_answer(writer),
+            80..=89 => self.deliver_response(writer),
             90..=92 => self.replicate(),
             93 => {
                 // A partition that is paused or moves in the middle of a hole.

@@ -42,7 +42,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn producer_ids_are_fixed_and_far_above_what_brokers_give() {
+    fn producer_ids_are_fixed_and_far_above_those_of_brokers() {
         let id = producer_id("eu-to-us", &TopicPartition::new("orders", 3), 0);
         assert_eq!(
             id,

@@ -431,16 +431,16 @@ mod tests {
         let owners = owner_of(target);
         let wanted: BTreeSet<_> = work.iter().map(|w| &w.partition).collect();
         let mut faults = Vec::new();
-        let mut fault = |right: bool, words: &str| {
+        let mut error = |right: bool, message: &str| {
             if !right {
-                faults.push(format!("{words}: {target:?}"));
+                faults.push(format!("{message}: {target:?}"));
             }
         };
         if members.is_empty() {
-            fault(owners.is_empty(), "nobody has something");
+            error(owners.is_empty(), "nobody has something");
             return faults;
         }
-        fault(owners.keys().eq(wanted), "incomplete");
+        error(owners.keys().eq(wanted), "incomplete");
         let broker_of: BTreeMap<_, _> = members.iter().map(|m| (&m.id, m.broker_id)).collect();
         let near: BTreeMap<_, _> = work
             .iter()
@@ -453,7 +453,7 @@ mod tests {
             .collect();
         for (tp, id) in &owners {
             let leader = near.get(tp);
-            fault(
+            error(
                 leader.is_none_or(|leader| *leader == broker_of[id]),
                 "far from its leader",
             );
@@ -470,8 +470,8 @@ mod tests {
             for (broker, near, all) in &counts {
                 for (other_broker, other_near, other_all) in &counts {
                     let neighbours = broker.is_some() && broker == other_broker;
-                    fault(!neighbours || *near <= other_near + 1, "neighbours uneven");
-                    fault(near == all || *all <= other_all + 1, "uneven");
+                    error(!neighbours || *near <= other_near + 1, "neighbours uneven");
+                    error(near == all || *all <= other_all + 1, "uneven");
                 }
             }
         }
@@ -526,7 +526,7 @@ mod tests {
         #![proptest_config(ProptestConfig { cases: 512, failure_persistence: None, ..ProptestConfig::default() })]
 
         #[test]
-        fn every_assignment_is_complete_near_even_and_takes_nothing_from_who_claims_it(
+        fn every_assignment_is_complete_near_even_and_respects_claims(
             (members, work) in groups(true)
         ) {
             let found = assign(&members, &work);
@@ -547,7 +547,7 @@ mod tests {
         }
 
         #[test]
-        fn what_is_given_up_comes_to_its_new_owner_and_nobody_else_loses_anything(
+        fn a_released_partition_reaches_its_new_owner_and_no_other_moves(
             (members, work) in groups(false), slow in 0..6_usize
         ) {
             let first = assign(&members, &work);
@@ -573,7 +573,7 @@ mod tests {
         }
 
         #[test]
-        fn one_who_comes_takes_its_share_and_one_who_goes_leaves_the_rest_alone(
+        fn a_new_member_takes_its_share_and_a_leaving_member_moves_no_other_partition(
             partitions in 0..60_i32, count in 1..7_usize
         ) {
             let work: Vec<_> = (0..partitions).map(|number| piece("t", number, None)).collect();
@@ -636,7 +636,7 @@ mod tests {
     }
 
     #[test]
-    fn nobody_ever_shares_a_partition_whoever_comes_goes_stalls_and_gives_up_late() {
+    fn no_partition_has_two_owners_when_members_join_leave_stall_or_release_late() {
         for seed in 1..400_u64 {
             let mut bits = seed.wrapping_mul(0x9e37_79b9_7f4a_7c15);
             let mut below = |sides: usize| {
@@ -748,7 +748,7 @@ mod tests {
     }
 
     #[test]
-    fn while_the_work_is_not_known_everybody_keeps_what_it_has() {
+    fn members_keep_their_partitions_while_the_work_is_unknown() {
         let tps: Vec<_> = (0..4).map(|n| TopicPartition::new("t", n)).collect();
         let members = [
             member(0, None, 2, &tps[..3]),

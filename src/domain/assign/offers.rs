@@ -244,11 +244,11 @@ mod tests {
         let offers = offers.iter().map(|(id, one)| (Arc::from(*id), one.clone()));
         let offers: Offers = offers.collect();
         let found = assign_offered(members, &offers, &offers["a"], &[]).target;
-        let words = |share: Vec<TopicPartition>| {
+        let message = |share: Vec<TopicPartition>| {
             let names: Vec<String> = share.iter().map(ToString::to_string).collect();
             names.join(" ").replace(STATE_TOPIC, "state")
         };
-        found.into_values().map(words).collect()
+        found.into_values().map(message).collect()
     }
 
     #[test]

@@ -86,13 +86,18 @@ pub fn present_reason(
     repair: Repair<'_>,
     (mirror, topic): (&str, &str),
 ) -> String {
-    let words = value.error_message.as_deref().unwrap_or_default();
-    let words = words.split_once(WAITS).map_or(words, |(words, _)| words);
-    let mut reason = words.to_owned();
+    let message = value.error_message.as_deref().unwrap_or_default();
+    let message = message
+        .split_once(WAITS)
+        .map_or(message, |(message, _)| message);
+    let mut reason = message.to_owned();
     // A partition that only waits for another one has no remedy.
     if value.divergence.is_some_and(|found| found.offset >= 0) {
-        let remedy_at = REMEDIES.iter().filter_map(|start| words.rfind(start)).max();
-        reason.truncate(remedy_at.unwrap_or(words.len()));
+        let remedy_at = REMEDIES
+            .iter()
+            .filter_map(|start| message.rfind(start))
+            .max();
+        reason.truncate(remedy_at.unwrap_or(message.len()));
         reason.push_str("; ");
         reason.push_str(&with_command(policy.remedy(), mirror, topic));
     }
@@ -106,7 +111,7 @@ pub fn present_reason(
 
 /// The known facts about a topic.
 #[derive(Clone, Copy, Debug)]
-pub struct Scene<'a> {
+pub struct Inputs<'a> {
     /// The policy in the configuration of the coordinator.
     pub policy: OnDivergence,
     /// The desired state.
@@ -158,10 +163,10 @@ pub enum Next {
 }
 
 /// The next step. Ignores topics without an id, because the old topic would look like the new one.
-pub fn next(scene: &Scene<'_>) -> Next {
-    let wanted = scene.policy != OnDivergence::Fail && scene.desired == DesiredState::Mirroring;
-    match (scene.marked, scene.there) {
-        (None, Some(there)) if wanted && !there.is_zero() => begin(there, scene.partitions),
+pub fn next(inputs: &Inputs<'_>) -> Next {
+    let wanted = inputs.policy != OnDivergence::Fail && inputs.desired == DesiredState::Mirroring;
+    match (inputs.marked, inputs.there) {
+        (None, Some(there)) if wanted && !there.is_zero() => begin(there, inputs.partitions),
         (None, _) => Next::Nothing,
         (Some(_), None) => Next::Create,
         (Some(marked), Some(there)) if marked != there => Next::Take { topic_id: there },
@@ -170,8 +175,8 @@ pub fn next(scene: &Scene<'_>) -> Next {
             let aside = |value: &PartitionValue| {
                 divergence(value).is_some_and(|found| found.destination_topic_id == topic_id)
             };
-            let all_aside = scene.partitions.iter().all(|(_, value)| aside(value));
-            match scene.policy {
+            let all_aside = inputs.partitions.iter().all(|(_, value)| aside(value));
+            match inputs.policy {
                 _ if !all_aside => Next::Nothing,
                 OnDivergence::Truncate => Next::Truncate { topic_id },
                 OnDivergence::Fail | OnDivergence::Recreate => Next::Delete { topic_id },
@@ -219,6 +224,10 @@ pub fn begins_anew(
     })
 }
 
+/// The former name of `Inputs`.
+#[deprecated(since = "0.2.0", note = "renamed")]
+pub type Scene<'a> = Inputs<'a>;
+
 #[cfg(test)]
 mod tests {
     use super::DesiredState::{Mirroring, Paused, Stopped};
@@ -251,7 +260,7 @@ mod tests {
     }
 
     #[test]
-    fn the_table_of_what_comes_next() {
+    fn the_table_of_next_steps() {
         let mirroring = || in_state(PartitionState::Mirroring);
         let stopping = || in_state(PartitionState::Stopping);
         let differs = || all_of(&[mirroring(), failed(X, 7)]);
@@ -399,14 +408,14 @@ mod tests {
             ),
         ];
         for (policy, desired, marked, there, partitions, wanted) in table {
-            let scene = Scene {
+            let inputs = Inputs {
                 policy,
                 desired,
                 marked,
                 there,
                 partitions: &partitions,
             };
-            assert_eq!(next(&scene), wanted, "{scene:?}");
+            assert_eq!(next(&inputs), wanted, "{inputs:?}");
         }
     }
 
@@ -437,13 +446,13 @@ mod tests {
     /// The coordinator crashes between any two steps, and owners react late. In the end there is a new topic, the old one was deleted once,
     /// and no owner had requests in flight at that time.
     #[test]
-    fn whoever_takes_over_ends_what_was_begun() {
+    fn a_new_coordinator_finishes_a_begun_recreation() {
         for crash_before in 0..6 {
             let mut partitions = all_of(&[in_state(PartitionState::Mirroring), failed(X, 7)]);
             let (mut marked, mut there, mut deleted) = (None, Some(X), 0);
             let mut seen = Vec::new();
             for step in 0..12 {
-                let act = next(&Scene {
+                let act = next(&Inputs {
                     policy: Recreate,
                     desired: Mirroring,
                     marked,
@@ -477,9 +486,9 @@ mod tests {
 
     #[test]
     fn a_reason_has_the_present_remedy_and_only_the_present_obstacle() {
-        let reason = |words: &str, offset, policy, repair| {
+        let reason = |message: &str, offset, policy, repair| {
             let value = PartitionValue {
-                error_message: Some(words.into()),
+                error_message: Some(message.into()),
                 divergence: Some(Divergence {
                     destination_topic_id: TopicId([1; 16]),
                     offset,

@@ -18,7 +18,7 @@ pub struct Forecast {
     pub partitions: BTreeMap<TopicPartition, Loss>,
     /// The consumer groups that would read records again, or why they are unknown.
     pub groups: Result<Vec<Repeat>, String>,
-    /// How long a broker of the source may hold back the answer to a fetch.
+    /// How long a broker of the source may hold back the response to a fetch.
     pub long_poll: Duration,
 }
 
@@ -269,7 +269,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_consumer_sees_or_will_see_is_missing_and_nothing_else() {
+    fn only_visible_and_undecided_records_count_as_missing() {
         let mut tail = Tail::new(30);
         for batch in [
             // Began before the end of the copy: only its rest is missing.
@@ -303,7 +303,7 @@ mod tests {
     #[test]
     fn a_sum_is_as_certain_as_its_parts() {
         let (ten, some, unknown) = (Count::exactly(10), Count::up_to(5), Count::UNKNOWN);
-        for (parts, words, within_15) in [
+        for (parts, message, within_15) in [
             (vec![], "0", true),
             (vec![ten, ten], "20", false),
             (vec![ten, some], "at most 15", true),
@@ -312,12 +312,12 @@ mod tests {
             (vec![some, unknown], "unknown", false),
         ] {
             let sum: Count = parts.into_iter().sum();
-            assert_eq!((&*sum.to_string(), sum.is_within(15)), (words, within_15));
+            assert_eq!((&*sum.to_string(), sum.is_within(15)), (message, within_15));
         }
     }
 
     #[test]
-    fn a_group_repeats_what_it_has_read_since_its_offset_was_copied() {
+    fn a_group_repeats_the_records_read_since_its_offset_was_copied() {
         for (source, destination, end, wanted) in [
             (90, 90, 100, 0),
             (90, 70, 100, 20),

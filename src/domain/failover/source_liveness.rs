@@ -12,12 +12,12 @@ pub const SILENT: Duration = Duration::from_secs(10);
 pub const RECORDS: Duration = Duration::from_secs(60);
 
 /// True if the source counted as dead before the stop. `has_failed` says that the last request to the cluster failed. This alone proves
-/// nothing: a single connection can hang while fetches get their answers. The source may also be back by now, so a stop still asks it once.
+/// nothing: a single connection can hang while fetches get their responses. The source may also be back by now, so a stop still asks it once.
 pub fn is_known_dead(has_failed: bool, silent_for: Option<Duration>, long_poll: Duration) -> bool {
     has_failed && silent_for.is_some_and(|silent_for| silent_for > long_poll + REFUSED)
 }
 
-/// How long the source has been silent, after a question about the partition has got no answer.
+/// How long the source has been silent, after a question about the partition has got no response.
 #[derive(Clone, Copy, Debug)]
 pub struct Silence {
     /// The partition's leader refuses connections.
@@ -26,7 +26,7 @@ pub struct Silence {
     pub partition: Duration,
     /// Time since any broker of the source answered; `None` if it is not known yet.
     pub cluster: Option<Duration>,
-    /// How long a broker may hold back the answer to a fetch.
+    /// How long a broker may hold back the response to a fetch.
     pub long_poll: Duration,
 }
 

@@ -95,7 +95,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn groups_are_told_apart_by_the_words_of_old_and_new_brokers() {
+    fn group_kinds_of_old_and_new_brokers_are_recognised() {
         for (protocol_type, group_type, kind) in [
             ("consumer", "", GroupKind::Consumer),
             ("", "", GroupKind::Consumer),
@@ -145,7 +145,7 @@ mod tests {
             ),
             ("at the end", 100, None, None, 0..=100, commit(100, true)),
             (
-                "Y02: the copy is behind",
+                "the copy is behind",
                 90,
                 None,
                 None,
@@ -153,7 +153,7 @@ mod tests {
                 commit(50, false),
             ),
             (
-                "Y02: and catches up",
+                "and catches up",
                 90,
                 Some(50),
                 Some(50),
@@ -185,7 +185,7 @@ mod tests {
                 commit(20, true),
             ),
             (
-                "Y03: somebody read on here",
+                "somebody read on here",
                 20,
                 Some(80),
                 None,
@@ -193,7 +193,7 @@ mod tests {
                 OffsetVerdict::Ahead,
             ),
             (
-                "Y03: since we wrote",
+                "since we wrote",
                 20,
                 Some(80),
                 Some(10),
@@ -248,7 +248,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn nothing_is_committed_outside_of_the_log_nor_below_what_another_has_read(
+        fn no_commit_is_outside_of_the_log_or_below_a_foreign_commit(
             source in 0_i64..100, here in prop::option::of(0_i64..100), ours in prop::option::of(0_i64..100),
             start in 0_i64..50, length in 0_i64..50,
         ) {

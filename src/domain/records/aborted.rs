@@ -1,4 +1,4 @@
-//! Finds the batches of aborted transactions in a Fetch answer, like a read_committed consumer (`CompletedFetch` of Kafka's consumer).
+//! Finds the batches of aborted transactions in a Fetch response, like a read_committed consumer (`CompletedFetch` of Kafka's consumer).
 //! Must not read records: the caller knows the abort markers.
 
 use std::cmp::Reverse;
@@ -6,7 +6,7 @@ use std::collections::HashSet;
 
 use crate::domain::types::{BatchHeader, ProducerId};
 
-/// The aborted transactions of one answer. Pass all its batches in order.
+/// The aborted transactions of one response. Pass all its batches in order.
 #[derive(Debug, Default)]
 pub struct Aborted {
     /// Transactions that begin later, in reverse order.
@@ -15,7 +15,7 @@ pub struct Aborted {
 }
 
 impl Aborted {
-    /// Takes the list of the answer: producers and the first offsets of their aborted transactions.
+    /// Takes the list of the response: producers and the first offsets of their aborted transactions.
     pub fn new(list: impl IntoIterator<Item = (ProducerId, i64)>) -> Self {
         let mut ahead: Vec<_> = list.into_iter().collect();
         ahead.sort_by_key(|(_, first_offset)| Reverse(*first_offset));
@@ -25,7 +25,7 @@ impl Aborted {
         }
     }
 
-    /// True if the batch belongs to an aborted transaction. Call this for every batch of the answer, in order.
+    /// True if the batch belongs to an aborted transaction. Call this for every batch of the response, in order.
     pub fn hides(&mut self, header: &BatchHeader, abort_marker: bool) -> bool {
         while let Some((producer_id, _)) = self
             .ahead
@@ -68,7 +68,7 @@ mod tests {
         const DATA: i16 = BatchHeader::TRANSACTIONAL;
         const MARKER: i16 = BatchHeader::TRANSACTIONAL | BatchHeader::CONTROL;
         let aborted = |producer_id, first_offset| (ProducerId(producer_id), first_offset);
-        // Not in order, and 9 began before this answer.
+        // Not in order, and 9 began before this response.
         let list = vec![aborted(7, 20), aborted(9, 2), aborted(7, 10)];
         let mut state = Aborted::new(list);
         let steps = [

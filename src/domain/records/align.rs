@@ -70,7 +70,7 @@ pub enum OnGap {
 
 /// The verdict by the ends of both logs alone.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum FirstLook {
+pub enum InitialCheck {
     /// The destination is empty, and the source starts at its end.
     Empty,
     /// The destination ends below the source's start: there are no common offsets.
@@ -211,7 +211,7 @@ impl AlignFailure {
 }
 
 /// Judges the ends of both logs. `ahead_by` is the producer of the destination's batch at the source's end, if the destination is ahead.
-pub fn first_look(ends: &Ends, ahead_by: ProducerId) -> FirstLook {
+pub fn first_look(ends: &Ends, ahead_by: ProducerId) -> InitialCheck {
     let Ends {
         source_log_start_offset: source_start,
         source_log_end_offset: source_end,
@@ -220,30 +220,30 @@ pub fn first_look(ends: &Ends, ahead_by: ProducerId) -> FirstLook {
         destination_last_stable_offset,
     } = *ends;
     if destination_last_stable_offset < destination_end {
-        return FirstLook::Stop(AlignFailure::Undecided {
+        return InitialCheck::Stop(AlignFailure::Undecided {
             last_stable_offset: destination_last_stable_offset,
         });
     }
     if destination_end > source_end {
-        return FirstLook::Stop(AlignFailure::Ahead {
+        return InitialCheck::Stop(AlignFailure::Ahead {
             source_end,
             destination_end,
             producer_id: ahead_by,
         });
     }
     if source_start > destination_end {
-        return FirstLook::Below;
+        return InitialCheck::Below;
     }
     if destination_start > source_start {
-        return FirstLook::Stop(AlignFailure::BeginningMissing {
+        return InitialCheck::Stop(AlignFailure::BeginningMissing {
             source_start,
             destination_start,
         });
     }
     if destination_start == destination_end {
-        return FirstLook::Empty;
+        return InitialCheck::Empty;
     }
-    FirstLook::Compare {
+    InitialCheck::Compare {
         from: destination_start.max(source_start),
     }
 }
@@ -314,6 +314,8 @@ pub fn first_difference<R>(
     differing.or_else(|| (source.len() != destination.len()).then_some(shorter))
 }
 
+renamed!(FirstLook = InitialCheck);
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -353,9 +355,9 @@ mod tests {
     }
 
     #[test]
-    fn ends_decide_what_they_can() {
+    fn log_ends_decide_without_a_comparison_where_possible() {
         use AlignFailure::{Ahead, BeginningMissing};
-        use FirstLook::{Below, Compare, Empty, Stop};
+        use InitialCheck::{Below, Compare, Empty, Stop};
         for (source, destination, verdict) in [
             ((0, 0), (0, 0), Empty),
             ((0, 100), (0, 0), Empty),
@@ -402,7 +404,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_copied_before_is_not_compared_again() {
+    fn records_copied_before_are_not_compared_again() {
         let shared = |below, from_destination| Shared {
             below,
             from_destination,
@@ -435,11 +437,11 @@ mod tests {
         let undecided = AlignFailure::Undecided {
             last_stable_offset: 5,
         };
-        assert_eq!(first_look(&open, THEIRS), FirstLook::Stop(undecided));
+        assert_eq!(first_look(&open, THEIRS), InitialCheck::Stop(undecided));
     }
 
     #[test]
-    fn only_what_lies_below_our_first_batch_is_adopted() {
+    fn only_records_below_our_first_batch_are_adopted() {
         let seen = |batches: &[ProducerId]| {
             let mut ownership = Ownership::new(vec![ProducerId(5), OURS]);
             let verdict = batches

@@ -7,7 +7,7 @@ use thiserror::Error;
 use crate::domain::records::aborted::Aborted;
 use crate::domain::types::{BatchHeader, LeaderEpoch};
 
-/// One batch of a Fetch answer.
+/// One batch of a Fetch response.
 #[derive(Clone, Copy, Debug)]
 pub struct Seen<'a> {
     /// Its header.
@@ -54,7 +54,7 @@ pub enum PlanFailure {
     },
 }
 
-/// Plans `batches` of one answer, in log order, from offset `cursor` on. Stops at the first batch that cannot be copied faithfully, and still
+/// Plans `batches` of one response, in log order, from offset `cursor` on. Stops at the first batch that cannot be copied faithfully, and still
 /// returns the actions before it.
 pub fn plan<'a>(
     cursor: i64,
@@ -182,7 +182,7 @@ mod tests {
     }
 
     #[test]
-    fn contiguous_batches_are_appended_and_what_lies_below_is_left_out() {
+    fn contiguous_batches_are_appended_and_earlier_offsets_are_left_out() {
         check(0, &[batch(0, 5), batch(5, 1)], &[append(0), append(1)]);
         check(7, &[batch(7, 2)], &[append(0)]);
         check(7, &[], &[]);
@@ -228,7 +228,7 @@ mod tests {
     }
 
     #[test]
-    fn what_compaction_removed_is_filled() {
+    fn holes_from_compaction_are_filled() {
         let holed = BatchHeader {
             record_count: 3,
             ..batch(4, 5)

@@ -235,7 +235,7 @@ mod tests {
     }
 
     #[test]
-    fn one_percent_is_read_and_what_is_due_anyway_is_no_debt() {
+    fn one_percent_is_read_and_due_reads_are_no_debt() {
         let mut allowance = Allowance::default();
         for _ in 0..100 {
             assert!(!allowance.allows_a_sample());

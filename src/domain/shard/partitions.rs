@@ -87,7 +87,7 @@ impl PartitionValue {
         };
         let (error_message, divergence) = match &write.error_message {
             _ if state != PartitionState::Failed => (None, None),
-            Some(words) => (Some(Arc::clone(words)), write.divergence),
+            Some(message) => (Some(Arc::clone(message)), write.divergence),
             None => (self.error_message.clone(), self.divergence),
         };
         let begins_anew = state == PartitionState::LogTruncation

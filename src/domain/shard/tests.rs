@@ -39,7 +39,7 @@ fn commit(shard: &mut Shard, log: &mut Vec<StateRecord>, records: Vec<StateRecor
 }
 
 #[test]
-fn a_later_write_takes_the_place_of_a_state_and_not_of_doubts() {
+fn a_later_write_replaces_the_state_and_keeps_the_data_loss() {
     let gap = |from| DataLoss::default().with_gap(from, 100);
     let doubting = |write: PartitionWrite, from| PartitionWrite {
         doubts: Some(gap(from)),
@@ -114,7 +114,7 @@ fn attempts_count_up_and_are_cleared_where_the_kip_says() {
 }
 
 #[test]
-fn what_changes_nothing_is_not_written() {
+fn a_write_without_a_change_adds_no_record() {
     let (mut shard, mut log) = (Shard::default(), Vec::new());
     let mut draft = Draft::new(&shard);
     draft.write_partition(&key(0), &to(LogTruncation)).unwrap();
@@ -152,7 +152,7 @@ fn a_write_based_on_an_old_state_and_one_that_the_table_forbids_are_refused() {
 }
 
 #[test]
-fn operators_get_what_the_table_says() {
+fn requests_of_operators_follow_the_table() {
     use DesiredState as D;
     use TopicChange::{Pause, Resume, Start, Stop};
     let table = [
@@ -186,14 +186,14 @@ fn operators_get_what_the_table_says() {
         };
         shard.apply(7, record);
         let mut draft = Draft::new(&shard);
-        let answer = draft.change_topic(&mirror, &topic, change, Some(8));
+        let response = draft.change_topic(&mirror, &topic, change, Some(8));
         let found = draft.topic(&mirror, &topic).unwrap().desired;
         match wanted {
             Ok(desired) => {
-                assert_eq!(answer, Ok(desired != from), "{from} {change:?}");
+                assert_eq!(response, Ok(desired != from), "{from} {change:?}");
                 assert_eq!(found, desired, "{from} {change:?}");
             }
-            Err(refusal) => assert_eq!(answer, Err(refusal), "{from} {change:?}"),
+            Err(refusal) => assert_eq!(response, Err(refusal), "{from} {change:?}"),
         }
         let mut draft = Draft::new(&shard);
         let overtaken = draft.change_topic(&mirror, &topic, change, Some(7));
@@ -208,7 +208,7 @@ fn operators_get_what_the_table_says() {
 }
 
 #[test]
-fn what_differs_belongs_to_the_reason_and_what_was_adopted_is_asked_anew_behind_it() {
+fn a_divergence_belongs_to_its_reason_and_resets_the_adopted_offset() {
     let divergence = Some(Divergence {
         destination_topic_id: TopicId([1; 16]),
         offset: 7,
@@ -244,7 +244,7 @@ fn what_differs_belongs_to_the_reason_and_what_was_adopted_is_asked_anew_behind_
 }
 
 #[test]
-fn what_is_restored_is_renewed_only_while_the_topic_is_held() {
+fn restored_configs_are_renewed_only_while_the_topic_is_held() {
     let (mirror, topic): (Arc<str>, Arc<str>) = ("m".into(), "t".into());
     let old = vec![("a".into(), Some("1".into()))];
     let new = vec![("a".into(), None)];
@@ -358,7 +358,7 @@ fn an_older_record_behind_a_newer_one_is_written_over() {
 }
 
 #[test]
-fn a_log_that_nobody_has_taken_over_gets_what_it_lacks_of_a_lost_one() {
+fn a_log_without_a_coordinator_gets_the_missing_records_of_a_lost_log() {
     let partition = |index, state_epoch| StateRecord {
         key: StateKey::Partition(key(index)),
         value: Some(StateValue::Partition(PartitionValue {
@@ -548,7 +548,7 @@ enum Fate {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(2_000))]
 
-    /// Batches of requests, each appended at once, lost, or appended without an answer, after both of which the
+    /// Batches of requests, each appended at once, lost, or appended without a response, after both of which the
     /// coordinator forgets and reloads: what it holds is always what replay gives, and every success is in the log.
     #[test]
     fn replay_of_the_log_is_the_state(

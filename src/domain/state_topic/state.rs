@@ -17,7 +17,7 @@ pub enum PartitionState {
     EpochFencing,
     /// 2: copies records.
     Mirroring,
-    /// 3: waits for the answers to the last appends.
+    /// 3: waits for the responses to the last appends.
     Pausing,
     /// 4: copies nothing. The copy stays read-only.
     Paused,

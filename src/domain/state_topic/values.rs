@@ -216,9 +216,13 @@ impl DataLoss {
                  source"
             )
         });
-        let words: Vec<String> = gap.into_iter().chain(uncertain).collect();
-        (!words.is_empty())
-            .then(|| format!("{}; truemirror recover acknowledges this", words.join("; ")))
+        let message: Vec<String> = gap.into_iter().chain(uncertain).collect();
+        (!message.is_empty()).then(|| {
+            format!(
+                "{}; truemirror recover acknowledges this",
+                message.join("; ")
+            )
+        })
     }
 }
 
@@ -473,7 +477,7 @@ mod tests {
     }
 
     #[test]
-    fn a_new_state_topic_is_fit_and_others_are_named_with_what_they_need() {
+    fn a_new_state_topic_is_fit_and_unfit_configs_are_named() {
         let new = new_configs();
         let of_new = |key: &str| {
             let found = new.iter().find(|(name, _)| &**name == key);

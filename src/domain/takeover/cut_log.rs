@@ -1,6 +1,6 @@
 //! The log of a partition that truemirror leads, as its followers must see it: it ends earlier than theirs. Must not hold records.
 //!
-//! The answers follow the rules of a real leader (`Partition.fetchRecords`, `LeaderEpochFileCache.endOffsetFor`). A follower with records
+//! The responses follow the rules of a real leader (`Partition.fetchRecords`, `LeaderEpochFileCache.endOffsetFor`). A follower with records
 //! that the leader does not have gets the last epoch that both have, and the end of this epoch in the leader's log. The follower removes
 //! everything behind it, and asks again.
 
@@ -10,7 +10,7 @@ use crate::domain::types::{BrokerId, LeaderEpoch};
 
 /// A partition's part of a follower's Fetch request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Asked {
+pub struct FollowerRequest {
     /// The epoch of the leader that the follower asks.
     pub leader_epoch: LeaderEpoch,
     /// The end of the follower's log.
@@ -19,9 +19,9 @@ pub struct Asked {
     pub last_epoch: LeaderEpoch,
 }
 
-/// The answer to a follower.
+/// The response to a follower.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Answer {
+pub enum FollowerResponse {
     /// We do not lead the partition.
     NotLeader,
     /// The follower must remove everything behind this end of this epoch.
@@ -41,9 +41,9 @@ pub enum Answer {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Progress {
     /// It was told that its log has the right end.
-    Told,
-    /// It has asked again, so it knows.
-    Knows,
+    Notified,
+    /// It has requested again, so it knows.
+    Confirmed,
 }
 
 /// The log of one partition that truemirror is to lead, or leads.
@@ -85,52 +85,52 @@ impl CutLog {
 
     /// True if the logs of all these brokers end here, and they know it.
     pub fn is_cut_at(&self, brokers: &[BrokerId]) -> bool {
-        let knows = |id: &BrokerId| self.followers.get(id) == Some(&Progress::Knows);
+        let knows = |id: &BrokerId| self.followers.get(id) == Some(&Progress::Confirmed);
         self.leads() && brokers.iter().all(knows)
     }
 
-    /// Ends the lead: from now on no follower gets an answer of a leader.
+    /// Ends the lead: from now on no follower gets a response of a leader.
     pub const fn close(&mut self) {
         self.closed = true;
     }
 
     /// Answers a follower.
-    pub fn answer(&mut self, follower: BrokerId, asked: Asked) -> Answer {
-        if self.closed || asked.leader_epoch <= self.followed {
-            return Answer::NotLeader;
+    pub fn answer(&mut self, follower: BrokerId, requested: FollowerRequest) -> FollowerResponse {
+        if self.closed || requested.leader_epoch <= self.followed {
+            return FollowerResponse::NotLeader;
         }
         match self.leads_in {
-            Some(known) if asked.leader_epoch < known => return Answer::NotLeader,
-            Some(known) if asked.leader_epoch == known => {}
+            Some(known) if requested.leader_epoch < known => return FollowerResponse::NotLeader,
+            Some(known) if requested.leader_epoch == known => {}
             // Another election has made us the leader again. What followers knew before it does not count.
             _ => {
-                self.leads_in = Some(asked.leader_epoch);
+                self.leads_in = Some(requested.leader_epoch);
                 self.followers.clear();
             }
         }
-        if asked.last_epoch != LeaderEpoch::NONE {
-            let Some((epoch, end)) = self.end_of(asked.last_epoch) else {
-                return Answer::NotLeader;
+        if requested.last_epoch != LeaderEpoch::NONE {
+            let Some((epoch, end)) = self.end_of(requested.last_epoch) else {
+                return FollowerResponse::NotLeader;
             };
-            if epoch < asked.last_epoch || end < asked.offset {
+            if epoch < requested.last_epoch || end < requested.offset {
                 self.followers.remove(&follower);
-                return Answer::Diverges { epoch, end };
+                return FollowerResponse::Diverges { epoch, end };
             }
         }
         // We have no record for a follower that ends below our end. Another replica has them, and leads soon.
-        if asked.offset != self.end {
+        if requested.offset != self.end {
             self.followers.remove(&follower);
-            return Answer::NotLeader;
+            return FollowerResponse::NotLeader;
         }
         let known = self.followers.get(&follower).copied();
         let progress = match known {
-            None => Progress::Told,
-            Some(_) => Progress::Knows,
+            None => Progress::Notified,
+            Some(_) => Progress::Confirmed,
         };
         self.followers.insert(follower, progress);
         match known {
-            None => Answer::AtEnd,
-            Some(_) => Answer::NothingNew,
+            None => FollowerResponse::AtEnd,
+            Some(_) => FollowerResponse::NothingNew,
         }
     }
 
@@ -153,8 +153,8 @@ mod tests {
     const ONE: BrokerId = BrokerId(1);
     const TWO: BrokerId = BrokerId(2);
 
-    fn asked(leader_epoch: i32, offset: i64, last_epoch: i32) -> Asked {
-        Asked {
+    fn request(leader_epoch: i32, offset: i64, last_epoch: i32) -> FollowerRequest {
+        FollowerRequest {
             leader_epoch: LeaderEpoch(leader_epoch),
             offset,
             last_epoch: LeaderEpoch(last_epoch),
@@ -165,38 +165,38 @@ mod tests {
         CutLog::new(70, last_epoch.map(LeaderEpoch), LeaderEpoch(5))
     }
 
-    fn diverges(epoch: i32) -> Answer {
-        Answer::Diverges {
+    fn diverges(epoch: i32) -> FollowerResponse {
+        FollowerResponse::Diverges {
             epoch: LeaderEpoch(epoch),
             end: 70,
         }
     }
 
     #[test]
-    fn a_follower_is_answered_as_by_a_leader_whose_log_ends_there() {
+    fn a_follower_gets_the_responses_of_a_leader_with_the_cut_log() {
         // (epoch of the last record that stays, request, answer)
-        for (last, request, answer) in [
+        for (last, request, response) in [
             // We follow still, or an earlier leader is meant.
-            (Some(3), asked(5, 100, 3), Answer::NotLeader),
-            (Some(3), asked(4, 70, 3), Answer::NotLeader),
+            (Some(3), request(5, 100, 3), FollowerResponse::NotLeader),
+            (Some(3), request(4, 70, 3), FollowerResponse::NotLeader),
             // The follower has more records, of the same epoch or of later ones.
-            (Some(3), asked(6, 100, 3), diverges(3)),
-            (Some(3), asked(6, 100, 5), diverges(3)),
+            (Some(3), request(6, 100, 3), diverges(3)),
+            (Some(3), request(6, 100, 5), diverges(3)),
             // It has nothing more, but an epoch that we do not have.
-            (Some(3), asked(6, 70, 4), diverges(3)),
-            (Some(3), asked(6, 70, 3), Answer::AtEnd),
+            (Some(3), request(6, 70, 4), diverges(3)),
+            (Some(3), request(6, 70, 3), FollowerResponse::AtEnd),
             // It lacks records that we cannot send, or has an epoch that we know nothing of.
-            (Some(3), asked(6, 60, 3), Answer::NotLeader),
-            (Some(3), asked(6, 60, 2), Answer::NotLeader),
-            (Some(3), asked(6, 100, 7), Answer::NotLeader),
+            (Some(3), request(6, 60, 3), FollowerResponse::NotLeader),
+            (Some(3), request(6, 60, 2), FollowerResponse::NotLeader),
+            (Some(3), request(6, 100, 7), FollowerResponse::NotLeader),
             // Nothing stays.
-            (None, asked(6, 100, 3), diverges(3)),
-            (None, asked(6, 70, -1), Answer::AtEnd),
-            (None, asked(6, 100, -1), Answer::NotLeader),
+            (None, request(6, 100, 3), diverges(3)),
+            (None, request(6, 70, -1), FollowerResponse::AtEnd),
+            (None, request(6, 100, -1), FollowerResponse::NotLeader),
         ] {
             assert_eq!(
                 log(last).answer(ONE, request),
-                answer,
+                response,
                 "{last:?} {request:?}"
             );
         }
@@ -205,19 +205,22 @@ mod tests {
     #[test]
     fn the_log_is_cut_when_every_follower_knows_its_end() {
         let mut log = log(Some(3));
-        let at_end = asked(6, 70, 3);
-        assert_eq!(log.answer(ONE, at_end), Answer::AtEnd);
+        let at_end = request(6, 70, 3);
+        assert_eq!(log.answer(ONE, at_end), FollowerResponse::AtEnd);
         assert!(!log.is_cut_at(&[ONE]), "the answer may be lost");
-        assert_eq!(log.answer(ONE, at_end), Answer::NothingNew);
+        assert_eq!(log.answer(ONE, at_end), FollowerResponse::NothingNew);
         assert!(log.is_cut_at(&[ONE]));
         assert!(!log.is_cut_at(&[ONE, TWO]));
-        assert_eq!(log.answer(TWO, at_end), Answer::AtEnd);
-        assert_eq!(log.answer(TWO, at_end), Answer::NothingNew);
+        assert_eq!(log.answer(TWO, at_end), FollowerResponse::AtEnd);
+        assert_eq!(log.answer(TWO, at_end), FollowerResponse::NothingNew);
         assert!(log.is_cut_at(&[ONE, TWO]));
         // Somebody else has led in between.
-        assert_eq!(log.answer(TWO, asked(8, 90, 7)), diverges(3));
+        assert_eq!(log.answer(TWO, request(8, 90, 7)), diverges(3));
         assert!(!log.is_cut_at(&[ONE]));
         log.close();
-        assert_eq!(log.answer(ONE, asked(8, 70, 3)), Answer::NotLeader);
+        assert_eq!(
+            log.answer(ONE, request(8, 70, 3)),
+            FollowerResponse::NotLeader
+        );
     }
 }

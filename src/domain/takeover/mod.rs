@@ -19,6 +19,10 @@ mod uploads;
 #[cfg(test)]
 mod model;
 
-pub use self::cut_log::{Answer, Asked, CutLog};
-pub use self::steps::{Aim, Shown, Step, Surprise, next};
+pub use self::cut_log::{CutLog, FollowerRequest, FollowerResponse};
+pub use self::steps::{AbortReason, Aim, Shown, Step, next};
 pub(crate) use self::uploads::{Tiering, Uncuttable, Uploads};
+
+renamed!(Asked = FollowerRequest);
+renamed!(Answer = FollowerResponse);
+renamed!(Surprise = AbortReason);

@@ -320,19 +320,19 @@ impl World {
         else {
             return;
         };
-        let asked = Asked {
+        let requested = FollowerRequest {
             leader_epoch: LeaderEpoch(self.controller.epoch),
             offset: log.len() as i64,
             last_epoch: log
                 .last()
                 .map_or(LeaderEpoch::NONE, |last| LeaderEpoch(*last)),
         };
-        let answer = served.answer(id, asked);
+        let response = served.answer(id, requested);
         if self.rng.chance(20) {
             return;
         }
-        self.story.push(format!("{id} {asked:?}: {answer:?}"));
-        if let Answer::Diverges { epoch, end } = answer {
+        self.story.push(format!("{id} {requested:?}: {response:?}"));
+        if let FollowerResponse::Diverges { epoch, end } = response {
             // `AbstractFetcherThread.getOffsetTruncationState`.
             let end = usize::try_from(end).unwrap();
             let end = match end_of(&log, epoch.0) {

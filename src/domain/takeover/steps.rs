@@ -47,12 +47,12 @@ pub enum Step {
     /// replicas only when all of them are.
     Incomplete(BrokerId),
     /// Stop, and give the partition back.
-    GiveUp(Surprise),
+    GiveUp(AbortReason),
 }
 
 /// Why a takeover stops before the log is cut.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
-pub enum Surprise {
+pub enum AbortReason {
     /// A replica is missing.
     #[error("broker {broker} is not in sync")]
     NotInSync {
@@ -76,7 +76,7 @@ pub fn next(us: BrokerId, is_fenced: bool, shown: Shown<'_>, aim: Aim) -> Step {
     if aim == Aim::Cut
         && let Some(broker) = missing
     {
-        return Step::GiveUp(Surprise::NotInSync { broker });
+        return Step::GiveUp(AbortReason::NotInSync { broker });
     }
     match aim {
         Aim::Return if !is_replica => Step::Done,
@@ -88,7 +88,7 @@ pub fn next(us: BrokerId, is_fenced: bool, shown: Shown<'_>, aim: Aim) -> Step {
             real.insert(0, us);
             Step::Assign(real)
         }
-        Aim::Cut if !is_replica => Step::GiveUp(Surprise::Removed),
+        Aim::Cut if !is_replica => Step::GiveUp(AbortReason::Removed),
         Aim::Cut if is_fenced => Step::Unfence,
         Aim::Cut if !is_in_sync => Step::Follow,
         Aim::Cut => Step::Lead,
@@ -110,7 +110,7 @@ mod tests {
     fn the_table_of_steps() {
         use Aim::{Cut, Return};
         let missing = |id| {
-            Step::GiveUp(Surprise::NotInSync {
+            Step::GiveUp(AbortReason::NotInSync {
                 broker: BrokerId(id),
             })
         };
@@ -151,7 +151,7 @@ mod tests {
                 &[1, 2, 3],
                 &[1, 2, 3],
                 Cut,
-                Step::GiveUp(Surprise::Removed),
+                Step::GiveUp(AbortReason::Removed),
             ),
             // After a crash, in each state.
             (

@@ -1,7 +1,7 @@
 //! Decides how fast a lane appends a backlog, so that the other clients of a destination broker keep their latency. Must not read a clock:
 //! a time is the duration since any fixed moment.
 //!
-//! A probe is a request that costs the broker nothing. Its answer is late only if the broker's threads or cores are busy, and then the
+//! A probe is a request that costs the broker nothing. Its response is late only if the broker's threads or cores are busy, and then the
 //! answers to all other clients are late too. After late probes the lane sends small requests with pauses between them.
 //! While other producers write to the broker, the lane begins slowly and tolerates fewer late probes.
 
@@ -31,9 +31,9 @@ const RELIEF: u32 = LATE / 50;
 const SHARED_RELIEF: u32 = LATE / 400;
 
 /// The intervals of the looks for other producers: after the first look, while the lane knows none, and after it has found some.
-const SECOND_LOOK_AFTER: Duration = Duration::from_millis(20);
-const LOOK_EVERY: Duration = Duration::from_millis(250);
-const SHARED_LOOK_EVERY: Duration = Duration::from_secs(30);
+const SECOND_CHECK_AFTER: Duration = Duration::from_millis(20);
+const CHECK_EVERY: Duration = Duration::from_millis(250);
+const SHARED_CHECK_EVERY: Duration = Duration::from_secs(30);
 
 /// Timers would make a shorter pause last longer than the request before it.
 const SHORTEST_PAUSE: Duration = Duration::from_millis(1);
@@ -54,7 +54,7 @@ pub struct BackOff {
     is_shared: bool,
     /// The sum of the high watermarks of other partitions at the last look.
     others_end: Option<i64>,
-    look_at: Duration,
+    check_at: Duration,
 }
 
 impl BackOff {
@@ -88,9 +88,9 @@ impl BackOff {
 
     /// True if a look for other producers is due. The look then counts as begun.
     pub fn begin_look(&mut self, now: Duration) -> bool {
-        let is_due = now >= self.look_at;
+        let is_due = now >= self.check_at;
         if is_due {
-            self.look_at = Duration::MAX;
+            self.check_at = Duration::MAX;
         }
         is_due
     }
@@ -104,10 +104,10 @@ impl BackOff {
             self.strain = MOST_STRAIN;
         }
         self.is_shared = is_shared;
-        self.look_at = now.saturating_add(match (before, is_shared) {
-            (None, _) => SECOND_LOOK_AFTER,
-            (_, false) => LOOK_EVERY,
-            (_, true) => SHARED_LOOK_EVERY,
+        self.check_at = now.saturating_add(match (before, is_shared) {
+            (None, _) => SECOND_CHECK_AFTER,
+            (_, false) => CHECK_EVERY,
+            (_, true) => SHARED_CHECK_EVERY,
         });
     }
 
@@ -250,11 +250,11 @@ mod tests {
     }
 
     #[test]
-    fn looks_do_not_overlap_and_are_rare_once_a_producer_is_found() {
+    fn checks_do_not_overlap_and_are_rare_once_a_producer_is_found() {
         for (ends, every) in [
-            ([7].as_slice(), SECOND_LOOK_AFTER),
-            (&[7, 7], LOOK_EVERY),
-            (&[7, 9], SHARED_LOOK_EVERY),
+            ([7].as_slice(), SECOND_CHECK_AFTER),
+            (&[7, 7], CHECK_EVERY),
+            (&[7, 9], SHARED_CHECK_EVERY),
         ] {
             let mut lane = beside(ends);
             assert!(!lane.begin_look(every - ms(1)));

@@ -1,7 +1,7 @@
 //! Chooses the number and the size of the Fetch requests for a backlog. Must not read a clock.
 //!
-//! A connection carries one answer in each round trip, and the broker's send buffer may limit it further. So a distant source needs more
-//! connections and larger answers. A thin link needs small answers, or they would exceed the time limit of a request.
+//! A connection carries one response in each round trip, and the broker's send buffer may limit it further. So a distant source needs more
+//! connections and larger answers. A thin link needs small responses, or they would exceed the time limit of a request.
 
 use std::time::Duration;
 
@@ -18,7 +18,7 @@ const MOST_REQUESTS: usize = 32;
 /// Smaller requests cost a broker more than they bring.
 const LEAST_BYTES: usize = 256 << 10;
 
-/// An answer should take at most this much longer than a round trip.
+/// A response should take at most this much longer than a round trip.
 const TRANSFER: Duration = Duration::from_secs(1);
 
 /// The measured way to a source broker.
@@ -36,7 +36,7 @@ pub struct Distance {
 pub struct Requests {
     /// Requests in flight, at least 1.
     pub count: usize,
-    /// The size of each answer.
+    /// The size of each response.
     pub bytes: usize,
 }
 
@@ -46,7 +46,7 @@ impl Distance {
         self.round_trip = Some(self.round_trip.map_or(took, |known| known.min(took)));
     }
 
-    /// Notes an answer with records, and the size of its largest batch.
+    /// Notes a response with records, and the size of its largest batch.
     pub fn answered(&mut self, bytes: usize, batch_bytes: usize, took: Duration) {
         let aim = TRANSFER.saturating_add(self.round_trip.unwrap_or_default());
         let carried = bytes.saturating_mul(millis(aim)) / millis(took).max(1);
@@ -65,7 +65,7 @@ impl Distance {
         let least = LEAST_BYTES.max(self.batch_bytes);
         let count = (round_trip / 2).clamp(NEARBY_REQUESTS, MOST_REQUESTS);
         let count = count.min(partitions).min(in_flight / least).max(1);
-        // A single partition fetches its next answer while its last answer is appended.
+        // A single partition fetches its next response while its last response is appended.
         let bytes = (in_flight / count.max(2)).min(self.transfer_bytes);
         Requests {
             count,
@@ -117,7 +117,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_slow_answer_makes_requests_smaller() {
+    fn only_a_slow_response_makes_requests_smaller() {
         let mut distance = Distance::default();
         for (bytes, took, next) in [(MIB, 10, 3 * MIB), (10, 10, 3 * MIB), (3 * MIB, 3_000, MIB)] {
             distance.answered(bytes, 10, Duration::from_millis(took));

@@ -58,7 +58,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_lag_is_as_old_as_what_has_not_arrived() {
+    fn a_lag_is_as_old_as_the_first_missing_record() {
         // When, the source's last stable offset, the destination's high watermark, and since when it is not up to date.
         let looks = [
             (1, 10, 10, 1),
@@ -90,7 +90,7 @@ mod tests {
     }
 
     #[test]
-    fn news_that_are_old_do_not_make_it_younger() {
+    fn an_old_observation_does_not_lower_the_lag() {
         let mut lag = UpToDate::new(5);
         lag.look(3, 10, 10);
         assert_eq!(lag.at(), 5);

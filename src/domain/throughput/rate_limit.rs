@@ -10,7 +10,7 @@ const REQUESTS_PER_SECOND: usize = 4;
 
 /// A limit of bytes per second, or none.
 ///
-/// The size of an answer is not known before it arrives. So a request may go when the time for all earlier bytes is almost over, and its own
+/// The size of a response is not known before it arrives. So a request may go when the time for all earlier bytes is almost over, and its own
 /// bytes are counted afterwards.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Pace {

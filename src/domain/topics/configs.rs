@@ -188,9 +188,9 @@ impl Ledger {
         now: Duration,
     ) -> bool {
         let kept = self.entry(topic, key, value);
-        let is_news = kept.refused.is_none();
+        let is_new = kept.refused.is_none();
         kept.refused = Some((reason.to_owned(), now));
-        is_news
+        is_new
     }
 
     /// Records an accepted change; true if truemirror now pauses because the changes have no effect.
@@ -358,7 +358,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_put_back_follows_the_source_unless_it_is_excluded() {
+    fn a_restored_config_follows_the_source_unless_it_is_excluded() {
         let known = [
             wanted("a", Some("1")),
             wanted("b", None),
@@ -496,7 +496,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_refused_at_the_end_is_tried_again_until_an_operator_has_taken_it_over() {
+    fn a_config_refused_at_the_stop_is_retried_until_an_operator_sets_it() {
         let refused = vec![
             wanted("cleanup.policy", Some("compact")),
             wanted("max.message.bytes", None),
@@ -522,7 +522,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_refused_waits_for_another_value_or_an_hour() {
+    fn a_refused_config_waits_for_another_value_or_an_hour() {
         let topic: Arc<str> = "t".into();
         let mut ledger = Ledger::default();
         let at = Duration::from_secs;
@@ -551,7 +551,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_taken_again_and_again_without_an_effect_is_given_up() {
+    fn a_change_that_never_has_an_effect_is_given_up() {
         let topic: Arc<str> = "t".into();
         let mut ledger = Ledger::default();
         let odd = wanted("odd", None);
@@ -573,7 +573,7 @@ mod tests {
     }
 
     #[test]
-    fn one_by_one_finds_what_is_bad_by_itself_whatever_the_order() {
+    fn one_by_one_finds_the_invalid_configs_in_any_order() {
         // What each key needs to be set before it; `bad` is never taken.
         let takes = |key: &str, taken: &[&str]| match key {
             "bad" => false,
@@ -583,9 +583,9 @@ mod tests {
         };
         let keys = ["a", "bad", "c", "d"];
         let mut tries = OneByOne::new(keys.map(|key| wanted(key, None)).to_vec());
-        let (mut taken, mut asked) = (Vec::new(), 0);
+        let (mut taken, mut requested) = (Vec::new(), 0);
         while let Some((key, value)) = tries.next_change() {
-            asked += 1;
+            requested += 1;
             let ok = takes(&key, &taken);
             if ok {
                 taken.push(keys[keys.iter().position(|one| **one == *key).unwrap()]);
@@ -595,6 +595,6 @@ mod tests {
         let (found, refused) = tries.outcome();
         assert_eq!(refused, [(wanted("bad", None), "no")]);
         assert_eq!(found, ["d", "c", "a"].map(|key| wanted(key, None)));
-        assert!(asked <= 10, "{asked}");
+        assert!(requested <= 10, "{requested}");
     }
 }

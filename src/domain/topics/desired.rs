@@ -409,12 +409,12 @@ pub fn missing_holds(
         .collect()
 }
 
-/// Compares a known topic with a new metadata answer.
+/// Compares a known topic with a new metadata response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TopicIdentity {
     /// The same topic.
     Same,
-    /// The topic is missing for the first time. An answer can briefly lack a topic.
+    /// The topic is missing for the first time. A response can briefly lack a topic.
     Missed,
     /// The topic is missing again, so it was deleted.
     Deleted,
@@ -427,7 +427,7 @@ pub enum TopicIdentity {
     },
 }
 
-/// Compares the known topic id with the id in a metadata answer. `missed` is the number of previous answers in a row without the topic.
+/// Compares the known topic id with the id in a metadata response. `missed` is the number of previous answers in a row without the topic.
 /// Without topic ids, truemirror cannot detect a topic that was deleted and created again between two answers.
 pub fn sight(known: TopicId, found: Option<TopicId>, missed: u32) -> TopicIdentity {
     match found {
@@ -570,7 +570,7 @@ mod tests {
     }
 
     #[test]
-    fn only_what_would_harm_records_is_changed() {
+    fn only_configs_that_would_harm_records_are_changed() {
         let good = [
             ("cleanup.policy", "delete"),
             ("compression.type", "producer"),
@@ -674,7 +674,9 @@ mod tests {
                 is_another,
                 "{configured:?} {begun_with:?}"
             );
-            assert!(reason.is_none_or(|words| words.contains("found") && words.contains("old")));
+            assert!(
+                reason.is_none_or(|message| message.contains("found") && message.contains("old"))
+            );
         }
     }
 

@@ -74,7 +74,7 @@ pub fn is_probe(rule: &AclRule) -> bool {
 
 /// The next step for the ACL of one topic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Wish {
+pub enum AclAction {
     /// Create the ACL and record it as ours.
     Deny,
     /// Keep our ACL, or create it again.
@@ -87,14 +87,14 @@ pub enum Wish {
 
 /// The next step for the ACL of a topic. `denies` is true if the mirror denies Write. `is_held` is true if the topic belongs to the mirror: of
 /// two mirrors that want a topic, only one gets it.
-pub fn wish(denies: bool, topic: &TopicValue, is_held: bool) -> Wish {
+pub fn wish(denies: bool, topic: &TopicValue, is_held: bool) -> AclAction {
     match (topic.desired, topic.write_denied, denies) {
-        (DesiredState::Stopped, _, _) => Wish::Nothing,
-        (_, true, true) => Wish::Keep,
-        (_, true, false) => Wish::Lift,
-        (DesiredState::Mirroring, false, true) if is_held && topic.is_held() => Wish::Deny,
-        (DesiredState::Paused, false, true) if topic.may_be_denied() => Wish::Deny,
-        (DesiredState::Mirroring | DesiredState::Paused, false, _) => Wish::Nothing,
+        (DesiredState::Stopped, _, _) => AclAction::Nothing,
+        (_, true, true) => AclAction::Keep,
+        (_, true, false) => AclAction::Lift,
+        (DesiredState::Mirroring, false, true) if is_held && topic.is_held() => AclAction::Deny,
+        (DesiredState::Paused, false, true) if topic.may_be_denied() => AclAction::Deny,
+        (DesiredState::Mirroring | DesiredState::Paused, false, _) => AclAction::Nothing,
     }
 }
 
@@ -110,17 +110,17 @@ pub struct ReadOnlyChanges {
 impl ReadOnlyChanges {
     /// The changes for these wishes, if the destination has the ACLs `there`. Existing ACLs of other programs stay theirs.
     pub fn between<'t>(
-        wishes: impl Iterator<Item = (&'t Arc<str>, Wish)>,
+        wishes: impl Iterator<Item = (&'t Arc<str>, AclAction)>,
         there: &BTreeSet<AclRule>,
     ) -> Self {
         let mut changes = Self::default();
         for (topic, wish) in wishes {
             match wish {
-                Wish::Deny | Wish::Keep if !there.contains(&rule(topic)) => {
+                AclAction::Deny | AclAction::Keep if !there.contains(&rule(topic)) => {
                     changes.deny.push(Arc::clone(topic));
                 }
-                Wish::Lift => changes.lift.push(Arc::clone(topic)),
-                Wish::Deny | Wish::Keep | Wish::Nothing => {}
+                AclAction::Lift => changes.lift.push(Arc::clone(topic)),
+                AclAction::Deny | AclAction::Keep | AclAction::Nothing => {}
             }
         }
         changes
@@ -148,6 +148,8 @@ pub fn denied_of_cluster(allowed: i32) -> Vec<Operation> {
         .collect()
 }
 
+renamed!(Wish = AclAction);
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -155,7 +157,7 @@ mod tests {
     use crate::domain::types::TopicId;
 
     #[test]
-    fn a_rule_is_known_by_all_that_it_says() {
+    fn a_rule_is_recognised_by_all_its_fields() {
         let topic: Arc<str> = "t".into();
         assert_eq!(
             rule(&topic).to_string(),
@@ -206,50 +208,53 @@ mod tests {
     }
 
     #[test]
-    fn rules_are_wished_for_what_is_mirrored_and_never_for_what_is_stopped() {
+    fn mirrored_topics_get_rules_and_stopped_topics_never_do() {
         use DesiredState::{Mirroring, Paused, Stopped};
         // (wanted, ours already; what is wished with and without `read_only = "acl"`)
         for (desired, ours, with, without) in [
-            (Mirroring, false, Wish::Deny, Wish::Nothing),
-            (Mirroring, true, Wish::Keep, Wish::Lift),
-            (Paused, false, Wish::Deny, Wish::Nothing),
-            (Paused, true, Wish::Keep, Wish::Lift),
-            (Stopped, false, Wish::Nothing, Wish::Nothing),
-            (Stopped, true, Wish::Nothing, Wish::Nothing),
+            (Mirroring, false, AclAction::Deny, AclAction::Nothing),
+            (Mirroring, true, AclAction::Keep, AclAction::Lift),
+            (Paused, false, AclAction::Deny, AclAction::Nothing),
+            (Paused, true, AclAction::Keep, AclAction::Lift),
+            (Stopped, false, AclAction::Nothing, AclAction::Nothing),
+            (Stopped, true, AclAction::Nothing, AclAction::Nothing),
         ] {
             let topic = topic(desired, ours);
             assert_eq!(wish(true, &topic, true), with, "{desired:?} {ours}");
             assert_eq!(wish(false, &topic, true), without, "{desired:?} {ours}");
         }
         // Two mirrors may want it, or nothing has been held yet.
-        assert_eq!(wish(true, &topic(Mirroring, false), false), Wish::Nothing);
-        assert_eq!(wish(true, &topic(Mirroring, true), false), Wish::Keep);
+        assert_eq!(
+            wish(true, &topic(Mirroring, false), false),
+            AclAction::Nothing
+        );
+        assert_eq!(wish(true, &topic(Mirroring, true), false), AclAction::Keep);
         for desired in [Mirroring, Paused] {
             let unheld = TopicValue {
                 restored_configs: Vec::new(),
                 ..topic(desired, false)
             };
-            assert_eq!(wish(true, &unheld, true), Wish::Nothing);
+            assert_eq!(wish(true, &unheld, true), AclAction::Nothing);
             let recreated = |ours| TopicValue {
                 recreating: Some(TopicId([1; 16])),
                 ..topic(desired, ours)
             };
-            assert_eq!(wish(true, &recreated(false), true), Wish::Nothing);
-            assert_eq!(wish(true, &recreated(true), true), Wish::Keep);
+            assert_eq!(wish(true, &recreated(false), true), AclAction::Nothing);
+            assert_eq!(wish(true, &recreated(true), true), AclAction::Keep);
         }
     }
 
     #[test]
-    fn what_is_there_already_is_anothers_and_what_is_gone_comes_back() {
+    fn an_existing_rule_is_foreign_and_a_deleted_rule_comes_back() {
         let [new, anothers, ours, gone, unwanted, other] =
             ["n", "a", "o", "g", "u", "x"].map(Arc::from);
         let wishes = [
-            (&new, Wish::Deny),
-            (&anothers, Wish::Deny),
-            (&ours, Wish::Keep),
-            (&gone, Wish::Keep),
-            (&unwanted, Wish::Lift),
-            (&other, Wish::Nothing),
+            (&new, AclAction::Deny),
+            (&anothers, AclAction::Deny),
+            (&ours, AclAction::Keep),
+            (&gone, AclAction::Keep),
+            (&unwanted, AclAction::Lift),
+            (&other, AclAction::Nothing),
         ];
         let there = [&anothers, &ours, &unwanted, &other].map(rule);
         let changes = ReadOnlyChanges::between(wishes.into_iter(), &there.into());
@@ -258,7 +263,7 @@ mod tests {
     }
 
     #[test]
-    fn who_lacks_an_operation_is_no_super_user() {
+    fn a_principal_that_lacks_an_operation_is_no_super_user() {
         let all = OF_CLUSTER
             .iter()
             .fold(0, |bits, operation| bits | (1 << operation.number()));

@@ -28,7 +28,7 @@ use crate::wire::schema::Request;
 /// `FindCoordinatorRequest.CoordinatorType.GROUP`.
 const GROUP: i8 = 0;
 
-/// Why a request has no usable answer.
+/// Why a request has no usable response.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum CallError {
     #[error("cannot reach the coordinator of the group")]
@@ -101,7 +101,7 @@ impl Calls {
     }
 
     /// How long a leader waits until it knows the work. After that it assigns only the partitions that members already own.
-    pub(super) fn work_patience(&self) -> Duration {
+    pub(super) fn work_timeout(&self) -> Duration {
         self.session_timeout / 5
     }
 
@@ -175,8 +175,8 @@ impl Calls {
             group_instance_id: Some(Arc::clone(&self.instance_id)),
         };
         let sent = boot_time();
-        let answer = connection.call(&request, self.short()).await?;
-        Ok((sent, answer.error_code))
+        let response = connection.call(&request, self.short()).await?;
+        Ok((sent, response.error_code))
     }
 
     /// Queues a JoinGroup with our identity and the partitions that we claim.
@@ -240,9 +240,9 @@ impl Calls {
                 reason: Some("the sidecar was told to leave".into()),
             }],
         };
-        let answer = connection.call(&request, self.short()).await?;
-        let ours = answer.members.first().map(|member| member.error_code);
-        match answer.error_code.ok().err().or(ours).unwrap_or_default() {
+        let response = connection.call(&request, self.short()).await?;
+        let ours = response.members.first().map(|member| member.error_code);
+        match response.error_code.ok().err().or(ours).unwrap_or_default() {
             // A member that the coordinator does not know has already left.
             ErrorCode::NONE | ErrorCode::UNKNOWN_MEMBER_ID => Ok(()),
             code => Err(CallError::Refused {
@@ -261,16 +261,16 @@ pub(super) struct Claim<'a> {
     pub(super) reason: &'a str,
 }
 
-/// Reads the coordinator from an answer of any version.
-fn coordinator(answer: FindCoordinatorResponse) -> Result<Coordinator, CallError> {
+/// Reads the coordinator from a response of any version.
+fn coordinator(response: FindCoordinatorResponse) -> Result<Coordinator, CallError> {
     let old = Coordinator {
-        node_id: answer.node_id,
-        host: answer.host,
-        port: answer.port,
-        error_code: answer.error_code,
+        node_id: response.node_id,
+        host: response.host,
+        port: response.port,
+        error_code: response.error_code,
         ..Default::default()
     };
-    let found = answer.coordinators.into_iter().next().unwrap_or(old);
+    let found = response.coordinators.into_iter().next().unwrap_or(old);
     if let Err(code) = found.error_code.ok() {
         return Err(CallError::Refused {
             api: FindCoordinatorRequest::NAME,

@@ -21,21 +21,21 @@ use crate::wire::schema::Request;
 pub(super) const MOVING_INTERVAL: Duration = Duration::from_millis(250);
 
 /// The number of failures in a row that leads to a warning in the log: about two seconds.
-const FAILURES_SAID: u32 = 7;
+const FAILURES_BEFORE_WARNING: u32 = 7;
 
 /// The same number for a coordinator that moves or loads: about half a minute. A new cluster needs some seconds to create the topic
 /// of its groups.
-const SETTLING_SAID: u32 = 20;
+const SETTLING_FAILURES_BEFORE_WARNING: u32 = 20;
 
 impl GroupMember {
     /// Sends a heartbeat. An error is a reason to join again. An unreachable coordinator is no such reason.
     pub(super) async fn heartbeat(&mut self) -> Result<(), MemberError> {
-        self.schedule_beat();
-        let beat = self.calls.heartbeat(&self.member_id, self.generation);
-        let error = match beat.await {
+        self.schedule_heartbeat();
+        let heartbeat = self.calls.heartbeat(&self.member_id, self.generation);
+        let error = match heartbeat.await {
             Ok((sent, ErrorCode::NONE)) => {
                 self.lease.renew(sent);
-                self.answered();
+                self.succeeded();
                 return Ok(());
             }
             Ok((sent, ErrorCode::REBALANCE_IN_PROGRESS)) => {
@@ -52,12 +52,12 @@ impl GroupMember {
         self.calls.forget_coordinator();
         self.failed(&error);
         self.pause(self.failures).await;
-        self.beat_due = Instant::now();
+        self.heartbeat_due = Instant::now();
         Ok(())
     }
 
     /// Sets the time of the next heartbeat, one interval from now.
-    pub(super) fn schedule_beat(&mut self) {
+    pub(super) fn schedule_heartbeat(&mut self) {
         let now = Instant::now();
         let moving = self.moving_until.is_some_and(|until| now < until);
         let usual = self.calls.heartbeat_interval();
@@ -66,38 +66,38 @@ impl GroupMember {
         } else {
             usual
         };
-        self.beat_due = now + interval;
+        self.heartbeat_due = now + interval;
     }
 
-    /// Waits for the answer to a request that waits for other members, and sends heartbeats meanwhile.
-    pub(super) async fn beating<R: Request>(
+    /// Waits for the response to a request that waits for other members, and sends heartbeats meanwhile.
+    pub(super) async fn await_with_heartbeats<R: Request>(
         &mut self,
         connection: &Connection,
-        answer: Pending<R>,
+        response: Pending<R>,
         generation: i32,
     ) -> Result<R::Response, MemberError> {
-        let mut answer = pin!(answer);
+        let mut response = pin!(response);
         loop {
             let known = self.generation >= 0 && self.continuous;
-            let due = known.then_some(self.beat_due);
+            let due = known.then_some(self.heartbeat_due);
             tokio::select! {
-                answer = &mut answer => return answer.map_err(|error| self.lost(error.into())),
+                response = &mut response => return response.map_err(|error| self.lost(error.into())),
                 () = until(due) => {}
             }
-            self.beat_due = Instant::now() + self.calls.heartbeat_interval();
+            self.heartbeat_due = Instant::now() + self.calls.heartbeat_interval();
             let member_id = Arc::clone(&self.member_id);
-            let beat = self.calls.heartbeat(&member_id, generation);
-            let beat = tokio::select! {
-                answer = &mut answer => return answer.map_err(|error| self.lost(error.into())),
-                beat = beat => beat,
+            let heartbeat = self.calls.heartbeat(&member_id, generation);
+            let heartbeat = tokio::select! {
+                response = &mut response => return response.map_err(|error| self.lost(error.into())),
+                heartbeat = heartbeat => heartbeat,
             };
-            match beat {
+            match heartbeat {
                 Ok((sent, ErrorCode::NONE | ErrorCode::REBALANCE_IN_PROGRESS)) => {
                     self.lease.renew(sent);
                 }
                 Ok((_, ErrorCode::FENCED_INSTANCE_ID)) => return Err(self.fenced()),
                 Ok((_, ErrorCode::UNKNOWN_MEMBER_ID)) => self.disconnected(),
-                // Either our generation is over, and the awaited answer is on its way. Or the coordinator moves, and the awaited
+                // Either our generation is over, and the awaited response is on its way. Or the coordinator moves, and the awaited
                 // answer will report it.
                 Ok((_, code)) => debug!(%code, "heartbeat while joining"),
                 Err(error) => {
@@ -116,7 +116,7 @@ impl GroupMember {
         self.continuous = false;
         // The assignment of an old generation does not show who owns a partition now.
         self.leading = None;
-        self.shared.tell_unowned(0);
+        self.shared.set_unowned(0);
     }
 
     pub(super) fn fenced(&mut self) -> MemberError {
@@ -161,7 +161,7 @@ impl GroupMember {
     /// Counts a failure. Logs one warning if there are many, and no other before the coordinator answers again.
     pub(super) fn failed(&mut self, error: &CallError) {
         self.failures = self.failures.saturating_add(1);
-        let words = chain(error);
+        let message = chain(error);
         let settles = matches!(
             error,
             CallError::Refused {
@@ -172,21 +172,21 @@ impl GroupMember {
             }
         );
         let enough = if settles {
-            SETTLING_SAID
+            SETTLING_FAILURES_BEFORE_WARNING
         } else {
-            FAILURES_SAID
+            FAILURES_BEFORE_WARNING
         };
-        if self.failures >= enough && !self.said {
-            self.said = true;
-            warn!(group = %self.options.group_id, error = %words, "cannot take part in the group: truemirror retries");
+        if self.failures >= enough && !self.warned {
+            self.warned = true;
+            warn!(group = %self.options.group_id, error = %message, "cannot take part in the group: truemirror retries");
         } else {
-            debug!(group = %self.options.group_id, failures = self.failures, error = %words, "group call failed");
+            debug!(group = %self.options.group_id, failures = self.failures, error = %message, "group call failed");
         }
     }
 
-    pub(super) fn answered(&mut self) {
+    pub(super) fn succeeded(&mut self) {
         self.failures = 0;
-        if std::mem::take(&mut self.said) {
+        if std::mem::take(&mut self.warned) {
             info!(group = %self.options.group_id, "takes part in the group again");
         }
     }

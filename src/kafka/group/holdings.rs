@@ -123,7 +123,7 @@ impl Shared {
             .store(fingerprint, Ordering::Release);
     }
 
-    pub(super) fn tell_unowned(&self, partitions: usize) {
+    pub(super) fn set_unowned(&self, partitions: usize) {
         self.unowned.store(partitions, Ordering::Relaxed);
     }
 }
@@ -357,7 +357,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_lost_is_claimed_until_it_is_given_up() {
+    fn a_revoked_partition_is_claimed_until_it_is_released() {
         let (mut holdings, handle) = handle();
         holdings.assigned(tps(&[1, 2, 3]), true);
         holdings.publish(|m| m.generation = 1);
@@ -385,7 +385,7 @@ mod tests {
     }
 
     #[test]
-    fn after_a_gap_what_is_not_ours_is_gone_at_once() {
+    fn after_a_gap_unassigned_partitions_are_gone_at_once() {
         let (mut holdings, handle) = handle();
         holdings.assigned(tps(&[1, 2]), true);
         holdings.assigned(tps(&[2]), true);
@@ -400,7 +400,7 @@ mod tests {
     }
 
     #[test]
-    fn both_kinds_are_told_apart_and_a_deadline_ends_the_giving_up() {
+    fn both_kinds_are_separate_and_a_deadline_ends_the_release() {
         let (mut holdings, handle) = handle();
         let mut mixed = tps(&[1]);
         mixed.insert(TopicPartition::new(STATE_TOPIC, 7));

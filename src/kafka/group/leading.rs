@@ -268,7 +268,7 @@ fn decide(
 
 /// The content of a member's assignment.
 #[derive(Debug, Default)]
-pub(super) struct Given {
+pub(super) struct MemberAssignment {
     pub(super) partitions: BTreeSet<TopicPartition>,
     pub(super) work_fingerprint: u64,
     pub(super) awaited: bool,
@@ -277,7 +277,7 @@ pub(super) struct Given {
     pub(super) offers: Offers,
 }
 
-impl Given {
+impl MemberAssignment {
     /// Reads an assignment. It is empty if the leader did not know this member.
     pub(super) fn read(
         assignment: bytes::Bytes,
@@ -320,8 +320,10 @@ mod tests {
         StateTopicName("states".into())
     }
 
-    fn read(assignment: bytes::Bytes) -> Result<Given, crate::wire::bounded::DecodeError> {
-        Given::read(assignment, &named())
+    fn read(
+        assignment: bytes::Bytes,
+    ) -> Result<MemberAssignment, crate::wire::bounded::DecodeError> {
+        MemberAssignment::read(assignment, &named())
     }
 
     fn work(count: i32) -> Wanted {
@@ -365,7 +367,7 @@ mod tests {
     }
 
     #[test]
-    fn the_group_is_told_of_the_state_topic_by_its_own_name() {
+    fn the_group_sees_the_state_topic_by_its_real_name() {
         let tps = [(STATE_TOPIC, 3), ("t", 1)].map(|(t, p)| TopicPartition::new(t, p));
         let outside = named().outside(&tps);
         let names: Vec<&str> = outside.iter().map(|one| &*one.topic).collect();
@@ -374,7 +376,7 @@ mod tests {
     }
 
     #[test]
-    fn a_move_takes_two_generations_and_its_owner_is_told_that_it_is_waited_for() {
+    fn a_move_takes_two_generations_and_its_owner_is_marked_as_awaited() {
         let (first, out) = lead(1, &[joins("a", -1, &[])], &work(4), None).unwrap();
         assert_eq!(given(&out), [(vec![0, 1, 2, 3], false)]);
         let both = [joins("a", 1, &[0, 1, 2, 3]), joins("b", -1, &[])];
@@ -404,7 +406,7 @@ mod tests {
     }
 
     #[test]
-    fn the_leader_knows_what_nobody_has() {
+    fn the_leader_counts_partitions_without_an_owner() {
         let (first, _) = lead(1, &[joins("a", -1, &[])], &work(4), None).unwrap();
         assert_eq!(first.unowned(&work(4).unwrap()), 0);
         assert_eq!(first.unowned(&work(6).unwrap()), 2, "came up since");
@@ -436,7 +438,7 @@ mod tests {
     }
 
     #[test]
-    fn who_did_not_join_keeps_what_it_was_given_since_its_last_word() {
+    fn a_member_that_did_not_join_keeps_partitions_assigned_since_its_last_join() {
         let (first, out) = lead(
             5,
             &[joins("a", 4, &[0]), joins("b", 4, &[1])],

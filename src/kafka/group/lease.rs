@@ -23,7 +23,7 @@ const CLOSED: u64 = 0;
 /// Cheap to clone and to check. Clones share the same lease.
 #[derive(Clone, Debug)]
 pub struct Lease {
-    /// When the last request with a good answer was sent: boot time in nanoseconds.
+    /// When the last request with a good response was sent: boot time in nanoseconds.
     contact: Arc<AtomicU64>,
     limit: Duration,
     clock: fn() -> Duration,
@@ -53,7 +53,7 @@ impl Lease {
             .saturating_sub((self.clock)().saturating_sub(contact))
     }
 
-    /// When ([`boot_time`]) the last request with a good answer was sent; `None` outside the group.
+    /// When ([`boot_time`]) the last request with a good response was sent; `None` outside the group.
     pub fn last_contact(&self) -> Option<Duration> {
         match self.contact.load(Ordering::Acquire) {
             CLOSED => None,

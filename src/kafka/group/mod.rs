@@ -48,7 +48,7 @@ pub use self::options::{GroupError, GroupOptions, StateTopicName, Wanted};
 use self::calls::{CallError, Calls, Claim, MemberError};
 use self::contact::MOVING_INTERVAL;
 use self::holdings::{Holdings, Shared};
-use self::leading::{Given, Leading};
+use self::leading::{Leading, MemberAssignment};
 use self::offering::Offering;
 use super::cluster::{Cluster, Lane};
 use super::connection::Connection;
@@ -63,10 +63,10 @@ const LEAVE_TRIES: u32 = 3;
 
 /// From this version of JoinGroup on (Kafka 3.2), the coordinator tells a restarted leader that it leads. In older versions the
 /// answer names the process before the restart.
-const SAYS_WHO_LEADS: i16 = 9;
+const NAMES_LEADER: i16 = 9;
 
-/// The shortest time between two looks of the leader at changes of the work.
-const NEWS_SPACING: Duration = Duration::from_secs(1);
+/// The shortest time between two checks of the leader at changes of the work.
+const WORK_CHECK_SPACING: Duration = Duration::from_secs(1);
 
 /// One member of the group, as a future: see [`GroupMember::run`]. Dropping it ends the lease.
 #[derive(Debug)]
@@ -79,7 +79,7 @@ pub struct GroupMember {
     holdings: Holdings,
     shared: Arc<Shared>,
     lease: Lease,
-    /// The id that the coordinator gave this process; empty before the first answer.
+    /// The id that the coordinator gave this process; empty before the first response.
     member_id: Arc<str>,
     /// The generation of the last assignment; -1 before the first.
     generation: i32,
@@ -88,15 +88,15 @@ pub struct GroupMember {
     /// True if other members wait until we join again, mostly because they get partitions that we release.
     awaited: bool,
     give_up_by: Option<Instant>,
-    beat_due: Instant,
+    heartbeat_due: Instant,
     /// Until this time the next generation may begin at any moment.
     moving_until: Option<Instant>,
     leading: Option<Leading>,
     offering: Offering,
-    news_due: Option<Instant>,
-    news_looked: Instant,
+    work_check_due: Option<Instant>,
+    work_checked: Instant,
     failures: u32,
-    said: bool,
+    warned: bool,
 }
 
 impl Drop for GroupMember {
@@ -135,14 +135,14 @@ impl GroupMember {
             continuous: true,
             awaited: false,
             give_up_by: None,
-            beat_due: now,
+            heartbeat_due: now,
             moving_until: None,
             leading: None,
             offering: Offering::default(),
-            news_due: None,
-            news_looked: now,
+            work_check_due: None,
+            work_checked: now,
             failures: 0,
-            said: false,
+            warned: false,
         };
         (member, handle)
     }
@@ -210,7 +210,7 @@ impl GroupMember {
 
     async fn join(&mut self, reason: &str) -> Result<(Connection, JoinGroupResponse), MemberError> {
         loop {
-            let connection = self.reach(Lane::Group).await?;
+            let connection = self.connect(Lane::Group).await?;
             let claim = Claim {
                 owned: &self.holdings.claims(),
                 generation: self.generation,
@@ -219,22 +219,24 @@ impl GroupMember {
             };
             let sent = boot_time();
             let pending = self.calls.join(&connection, &self.member_id, claim)?;
-            let answer = self.beating(&connection, pending, self.generation).await?;
-            match answer.error_code {
+            let response = self
+                .await_with_heartbeats(&connection, pending, self.generation)
+                .await?;
+            match response.error_code {
                 ErrorCode::NONE => {
                     self.lease.renew(sent);
-                    let is_new = self.member_id != answer.member_id;
-                    self.member_id = Arc::clone(&answer.member_id);
+                    let is_new = self.member_id != response.member_id;
+                    self.member_id = Arc::clone(&response.member_id);
                     let version = connection.version_of::<JoinGroupRequest>();
-                    let says_who_leads = version.is_ok_and(|version| version >= SAYS_WHO_LEADS);
+                    let names_leader = version.is_ok_and(|version| version >= NAMES_LEADER);
                     // The leader must join again to lead the next generation. For other members nothing changes.
-                    if !is_new || says_who_leads || answer.leader == answer.member_id {
-                        return Ok((connection, answer));
+                    if !is_new || names_leader || response.leader == response.member_id {
+                        return Ok((connection, response));
                     }
                 }
                 // The coordinator first gives us an id, and adds us to the group only when we join with this id (KIP-394).
-                ErrorCode::MEMBER_ID_REQUIRED if self.member_id != answer.member_id => {
-                    self.member_id = answer.member_id;
+                ErrorCode::MEMBER_ID_REQUIRED if self.member_id != response.member_id => {
+                    self.member_id = response.member_id;
                 }
                 code => return Err(self.refused(JoinGroupRequest::NAME, code)),
             }
@@ -264,21 +266,23 @@ impl GroupMember {
             leading = Some(decided);
         }
         // SyncGroup counts as a heartbeat.
-        self.beat_due = Instant::now() + self.calls.heartbeat_interval();
+        self.heartbeat_due = Instant::now() + self.calls.heartbeat_interval();
         let sent = boot_time();
         let pending = self
             .calls
             .sync(connection, &self.member_id, generation, assignments);
-        let answer = self.beating(connection, pending, generation).await?;
-        if let Err(code) = answer.error_code.ok() {
+        let response = self
+            .await_with_heartbeats(connection, pending, generation)
+            .await?;
+        if let Err(code) = response.error_code.ok() {
             return Err(self.refused(SyncGroupRequest::NAME, code));
         }
-        let given =
-            Given::read(answer.assignment, &self.options.state_topic).map_err(CallError::from)?;
+        let given = MemberAssignment::read(response.assignment, &self.options.state_topic)
+            .map_err(CallError::from)?;
         let inherited = || Leading::inherited(given.work_fingerprint);
         self.leading = leads.then(|| leading.unwrap_or_else(inherited));
         self.count_unowned();
-        self.news_due = Some(self.news_looked + NEWS_SPACING);
+        self.work_check_due = Some(self.work_checked + WORK_CHECK_SPACING);
         // The new membership is published before the lease opens, so that no decision uses the old one.
         self.take(generation, given);
         self.lease.open(sent);
@@ -291,12 +295,12 @@ impl GroupMember {
         if self.wanted_open {
             let known = self.wanted.wait_for(Option::is_some);
             // The result does not matter: after the wait, the leader uses what is known.
-            timeout(self.calls.work_patience(), known).await.ok();
+            timeout(self.calls.work_timeout(), known).await.ok();
         }
     }
 
     /// Puts an assignment in force, and publishes it.
-    fn take(&mut self, generation: i32, given: Given) {
+    fn take(&mut self, generation: i32, given: MemberAssignment) {
         let leads = self.leading.is_some();
         let us = &self.options.identity;
         let known_as = given.members.iter().find(|m| m.sidecar_id == us.sidecar_id);
@@ -311,7 +315,7 @@ impl GroupMember {
         let moving = given.moving.then(|| Instant::now() + soon);
         self.moving_until = moving;
         if moving.is_some() {
-            self.schedule_beat();
+            self.schedule_heartbeat();
         }
         self.generation = generation;
         self.continuous = true;
@@ -324,7 +328,7 @@ impl GroupMember {
             membership.leads = leads;
             membership.members = given.members;
         });
-        self.answered();
+        self.succeeded();
         info!(
             group = %self.options.group_id,
             generation,
@@ -347,22 +351,22 @@ impl GroupMember {
                 }
             }
             tokio::select! {
-                () = sleep_until(self.beat_due) => self.heartbeat().await?,
+                () = sleep_until(self.heartbeat_due) => self.heartbeat().await?,
                 () = self.shared.given_up.notified() => {}
                 () = self.shared.reconfigured.notified() => {
                     self.options.identity.config_fingerprint = self.shared.config_fingerprint();
                     return Ok("the configuration has changed");
                 }
                 () = until(self.give_up_by) => self.force(),
-                () = until(self.news_due) => {
-                    if self.has_news() {
+                () = until(self.work_check_due) => {
+                    if self.needs_rebalance() {
                         return Ok("the work or its leaders have changed");
                     }
                 }
-                () = self.shared.offered.notified() => self.news_due = Some(self.news_looked + NEWS_SPACING),
+                () = self.shared.offered.notified() => self.work_check_due = Some(self.work_checked + WORK_CHECK_SPACING),
                 changed = self.wanted.changed(), if self.wanted_open => {
                     self.wanted_open = changed.is_ok();
-                    self.news_due = Some(self.news_looked + NEWS_SPACING);
+                    self.work_check_due = Some(self.work_checked + WORK_CHECK_SPACING);
                 }
             }
         }
@@ -375,10 +379,10 @@ impl GroupMember {
         let by = Instant::now() + self.options.give_up_timeout;
         while self.holdings.is_giving_up() && Instant::now() < by {
             tokio::select! {
-                () = sleep_until(self.beat_due) => {
-                    self.beat_due = Instant::now() + self.calls.heartbeat_interval();
-                    let beat = self.calls.heartbeat(&self.member_id, self.generation);
-                    if let Ok((sent, ErrorCode::NONE | ErrorCode::REBALANCE_IN_PROGRESS)) = beat.await {
+                () = sleep_until(self.heartbeat_due) => {
+                    self.heartbeat_due = Instant::now() + self.calls.heartbeat_interval();
+                    let heartbeat = self.calls.heartbeat(&self.member_id, self.generation);
+                    if let Ok((sent, ErrorCode::NONE | ErrorCode::REBALANCE_IN_PROGRESS)) = heartbeat.await {
                         self.lease.renew(sent);
                     }
                 }
@@ -408,7 +412,7 @@ impl GroupMember {
         );
     }
 
-    async fn reach(&mut self, lane: Lane) -> Result<Connection, MemberError> {
+    async fn connect(&mut self, lane: Lane) -> Result<Connection, MemberError> {
         let connection = self.calls.connection(lane).await;
         connection.map_err(|error| self.lost(error))
     }
@@ -420,12 +424,12 @@ impl GroupMember {
             (Some(leading), Some(work)) => leading.unowned(work),
             _ => 0,
         };
-        self.shared.tell_unowned(unowned);
+        self.shared.set_unowned(unowned);
     }
 
-    fn has_news(&mut self) -> bool {
-        self.news_due = None;
-        self.news_looked = Instant::now();
+    fn needs_rebalance(&mut self) -> bool {
+        self.work_check_due = None;
+        self.work_checked = Instant::now();
         self.count_unowned();
         if self.has_new_offer() {
             return true;

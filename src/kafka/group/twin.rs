@@ -14,8 +14,8 @@ use crate::wire::api::admin::text;
 use crate::wire::consumer_protocol::{ConsumerProtocolSubscription, MemberData, decode};
 use crate::wire::mirror_rpc::ListClusterMirrorsRequest;
 
-/// The time limit for the answer of the other process. After it, the other process loses its place.
-const PATIENCE: Duration = Duration::from_secs(2);
+/// The time limit for the response of the other process. After it, the other process loses its place.
+const TIMEOUT: Duration = Duration::from_secs(2);
 
 impl GroupMember {
     /// The address at which another process with our id answers. `None` if there is none, or if the group or that process does not
@@ -24,9 +24,9 @@ impl GroupMember {
         let connection = self.calls.connection(Lane::Control).await.ok()?;
         let group = text(&self.options.group_id);
         let request = DescribeGroupsRequest::default().with_groups(vec![group]);
-        let answer = connection.call(&request, self.calls.short()).await.ok()?;
+        let response = connection.call(&request, self.calls.short()).await.ok()?;
         let us = &self.options.identity;
-        let mut members = answer.groups.into_iter().flat_map(|group| group.members);
+        let mut members = response.groups.into_iter().flat_map(|group| group.members);
         let known =
             members.find(|one| one.group_instance_id.as_deref() == Some(&*us.sidecar_id))?;
         let subscription: ConsumerProtocolSubscription = decode(known.member_metadata).ok()?;
@@ -37,7 +37,7 @@ impl GroupMember {
         }
         let tasks = TaskTracker::new();
         let client_id = "truemirror-peer".into();
-        let listener = peer::connect(&address, &self.options.peers, client_id, PATIENCE, &tasks);
+        let listener = peer::connect(&address, &self.options.peers, client_id, TIMEOUT, &tasks);
         let listener = listener.await.ok()?;
         // Another program may listen there now.
         let is_truemirror = listener.version_of::<ListClusterMirrorsRequest>().is_ok();

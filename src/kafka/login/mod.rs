@@ -87,14 +87,14 @@ impl Login {
             Sasl::ScramSha256(login) => password(Mechanism::ScramSha256, login),
             Sasl::ScramSha512(login) => password(Mechanism::ScramSha512, login),
             Sasl::OauthBearer(Oauth { token, .. }) => {
-                let asked = |source| Secrets::Token(Box::new(source));
+                let of_source = |source| Secrets::Token(Box::new(source));
                 let (user, secrets) = match token {
                     TokenOrigin::Endpoint(client) => {
                         let source = TokenSource::endpoint(client, whose, timeout);
-                        (&*client.client_id, asked(source))
+                        (&*client.client_id, of_source(source))
                     }
                     TokenOrigin::Command(command) => {
-                        (SUBJECT, asked(TokenSource::command(command, timeout)))
+                        (SUBJECT, of_source(TokenSource::command(command, timeout)))
                     }
                     TokenOrigin::File(path) => {
                         (SUBJECT, Secrets::Stored(SecretSource::File(path.clone())))
@@ -196,24 +196,24 @@ impl Login {
         let request = SaslHandshakeRequest {
             mechanism: mechanism.name().into(),
         };
-        let answer = match connection.call_for_login(&request, timeout).await {
-            Ok(answer) => answer,
+        let response = match connection.call_for_login(&request, timeout).await {
+            Ok(response) => response,
             // A listener of truemirror that asks for no login does not support SaslHandshake.
             Err(RequestError::UnsupportedVersion(_)) => return Err(LoginError::NotAsked),
             Err(error) => return Err(LoginError::Request(error)),
         };
-        match answer.error_code {
+        match response.error_code {
             ErrorCode::NONE => {}
             ErrorCode::UNSUPPORTED_SASL_MECHANISM => {
                 return Err(LoginError::Mechanism {
                     mechanism,
-                    offered: printable(&answer.mechanisms.join(", "), SHOWN_CHARS),
+                    offered: printable(&response.mechanisms.join(", "), SHOWN_CHARS),
                 });
             }
             ErrorCode::ILLEGAL_SASL_STATE => return Err(LoginError::NotAsked),
             code => return Err(self.refused(&format!(" with {code}"))),
         }
-        let said = Said {
+        let exchange = Exchange {
             login: self,
             connection,
             timeout,
@@ -222,19 +222,23 @@ impl Login {
         let last = match mechanism {
             Mechanism::Plain => {
                 let first = plain::encode(&self.user, secret.expose());
-                said.say(&first.map_err(|error| message(&error))?).await?
+                exchange
+                    .send(&first.map_err(|error| message(&error))?)
+                    .await?
             }
-            Mechanism::ScramSha256 => said.scram(ScramHash::Sha256, secret).await?,
-            Mechanism::ScramSha512 => said.scram(ScramHash::Sha512, secret).await?,
+            Mechanism::ScramSha256 => exchange.scram(ScramHash::Sha256, secret).await?,
+            Mechanism::ScramSha512 => exchange.scram(ScramHash::Sha512, secret).await?,
             Mechanism::OauthBearer => {
                 let first = oauthbearer::first_message(secret.expose(), &self.extensions);
-                let answer = said.say(&first.map_err(|error| message(&error))?).await?;
-                if let Some(why) = oauthbearer::refusal(&answer.auth_bytes.0, secret.expose()) {
+                let response = exchange
+                    .send(&first.map_err(|error| message(&error))?)
+                    .await?;
+                if let Some(why) = oauthbearer::refusal(&response.auth_bytes.0, secret.expose()) {
                     // The broker ends the login only after one more message from us (RFC 7628, 3.2.3).
-                    said.say(&oauthbearer::ERROR_ANSWER).await.ok();
+                    exchange.send(&oauthbearer::ERROR_ANSWER).await.ok();
                     return Err(self.refused(&format!(" ({why})")));
                 }
-                answer
+                response
             }
         };
         let millis = u64::try_from(last.session_lifetime_ms).unwrap_or(0);
@@ -251,30 +255,30 @@ impl Login {
 }
 
 /// A login that is in progress.
-struct Said<'l> {
+struct Exchange<'l> {
     login: &'l Login,
     connection: &'l Connection,
     timeout: Duration,
 }
 
-impl Said<'_> {
-    async fn say(&self, message: &[u8]) -> Result<SaslAuthenticateResponse, LoginError> {
+impl Exchange<'_> {
+    async fn send(&self, message: &[u8]) -> Result<SaslAuthenticateResponse, LoginError> {
         let request = SaslAuthenticateRequest {
             auth_bytes: AuthBytes(Bytes::copy_from_slice(message)),
         };
-        let answer = self
+        let response = self
             .connection
             .call_for_login(&request, self.timeout)
             .await
             .map_err(LoginError::Request)?;
-        if answer.error_code.is_none() {
-            return Ok(answer);
+        if response.error_code.is_none() {
+            return Ok(response);
         }
-        let words = match answer.error_message.as_deref() {
-            Some(words) if !words.is_empty() => format!(" ({})", printable(words, SHOWN_CHARS)),
-            _ => format!(" with {}", answer.error_code),
+        let text = match response.error_message.as_deref() {
+            Some(text) if !text.is_empty() => format!(" ({})", printable(text, SHOWN_CHARS)),
+            _ => format!(" with {}", response.error_code),
         };
-        Err(self.login.refused(&words))
+        Err(self.login.refused(&text))
     }
 
     async fn scram(
@@ -287,7 +291,7 @@ impl Said<'_> {
         let nonce = BASE64_STANDARD_NO_PAD.encode(rand::random::<[u8; 24]>());
         let mut client = ScramClient::new(hash, &self.login.user, secret.expose(), &nonce)
             .map_err(|error| LoginError::Message(error.to_string()))?;
-        let challenge = self.say(&client.first_message()).await?.auth_bytes.0;
+        let challenge = self.send(&client.first_message()).await?.auth_bytes.0;
         // Thousands of hashes take long and would delay all other tasks on this thread.
         let (mut client, proof) = tokio::task::spawn_blocking(move || {
             let proof = client.answer(&challenge);
@@ -296,7 +300,7 @@ impl Said<'_> {
         .await
         .map_err(|error| LoginError::Message(error.to_string()))?;
         let proof = proof.map_err(distrust)?;
-        let last = self.say(&proof).await?;
+        let last = self.send(&proof).await?;
         client.finish(&last.auth_bytes.0).map_err(distrust)?;
         Ok(last)
     }

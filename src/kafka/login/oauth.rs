@@ -1,7 +1,6 @@
 //! Gets tokens for OAUTHBEARER. An endpoint gives them for client credentials (RFC 6749, 4.4); such a token is kept for half of its
 //! lifetime. A command prints them; it runs for each login. Must not know which brokers accept a token.
 
-use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -26,8 +25,8 @@ use crate::kafka::errors::TokenError;
 use crate::kafka::record_format::printable;
 use crate::security::{Secret, TlsClient, read_secret};
 
-/// The largest answer that is accepted.
-const LARGEST_ANSWER_BYTES: usize = 64 * 1024;
+/// The largest response that is accepted.
+const LARGEST_RESPONSE_BYTES: usize = 64 * 1024;
 
 /// The most characters of the endpoint's error code that are shown.
 const CODE_CHARS: usize = 80;
@@ -36,7 +35,7 @@ const CODE_CHARS: usize = 80;
 const FAILED_FOR: Duration = Duration::from_millis(250);
 
 /// The assumed lifetime of a token if the endpoint does not say one.
-const UNSAID_LIFETIME: Duration = Duration::from_secs(60);
+const DEFAULT_LIFETIME: Duration = Duration::from_secs(60);
 
 /// Logins within this time share the token of a command, so that the command does not run once for each connection.
 const SHARED_FOR: Duration = Duration::from_secs(2);
@@ -79,7 +78,7 @@ enum Kept {
 }
 
 #[derive(Deserialize)]
-struct Answer {
+struct TokenResponse {
     access_token: Option<String>,
     /// The lifetime in seconds. Some endpoints write the number as text.
     #[serde(default)]
@@ -87,7 +86,7 @@ struct Answer {
     error: Option<String>,
 }
 
-impl Answer {
+impl TokenResponse {
     fn lifetime(&self) -> Option<Duration> {
         let text = self.expires_in.as_str();
         let seconds = text.and_then(|text| text.parse().ok());
@@ -129,9 +128,9 @@ impl TokenSource {
     /// Returns a token that is still valid for a while. Callers at the same time share one request and its result.
     pub(super) async fn token(&self) -> Result<Secret, Arc<TokenError>> {
         let mut kept = self.kept.lock().await;
-        let asked = Instant::now();
+        let requested = Instant::now();
         if let Kept::Token { token, until } = &*kept
-            && asked < *until
+            && requested < *until
         {
             return Ok(token.clone());
         }
@@ -148,12 +147,12 @@ impl TokenSource {
         } = &*kept
             && *tried == secret
         {
-            if asked < *until {
+            if requested < *until {
                 return Err(Arc::clone(error));
             }
             refused_before = *refusals;
         }
-        match self.ask(&secret, asked).await {
+        match self.obtain(&secret, requested).await {
             Ok((token, until)) => {
                 *kept = Kept::Token {
                     token: token.clone(),
@@ -190,12 +189,16 @@ impl TokenSource {
     }
 
     /// Gets a new token. Returns until when other logins may share it.
-    async fn ask(&self, secret: &Secret, asked: Instant) -> Result<(Secret, Instant), TokenError> {
+    async fn obtain(
+        &self,
+        secret: &Secret,
+        requested: Instant,
+    ) -> Result<(Secret, Instant), TokenError> {
         let late = || format!("nothing within {:?}", self.timeout);
         match &self.origin {
             Origin::Endpoint(endpoint) => {
-                let answer = timeout(self.timeout, endpoint.ask(secret)).await;
-                let (token, lifetime) = answer.unwrap_or_else(|_| {
+                let response = timeout(self.timeout, endpoint.obtain(secret)).await;
+                let (token, lifetime) = response.unwrap_or_else(|_| {
                     Err(TokenError::Http {
                         endpoint: endpoint.client.token_url.clone(),
                         words: late(),
@@ -203,7 +206,7 @@ impl TokenSource {
                 })?;
                 // A session ends with its token, so an old token leads to many renewals. Only the first half of the lifetime is
                 // used for new logins.
-                Ok((token, asked + lifetime / 2))
+                Ok((token, requested + lifetime / 2))
             }
             Origin::Command(command) => {
                 let printed = timeout(self.timeout, token_command::run(command)).await;
@@ -226,7 +229,7 @@ impl Endpoint {
         Ok(read?)
     }
 
-    async fn ask(&self, secret: &Secret) -> Result<(Secret, Duration), TokenError> {
+    async fn obtain(&self, secret: &Secret) -> Result<(Secret, Duration), TokenError> {
         let bad_url = || TokenError::Url {
             url: self.client.token_url.clone(),
         };
@@ -260,13 +263,13 @@ impl Endpoint {
                 .await
                 .map_err(|error| http(&endpoint, &error))?;
             let status = response.status();
-            let body = Limited::new(response.into_body(), LARGEST_ANSWER_BYTES)
+            let body = Limited::new(response.into_body(), LARGEST_RESPONSE_BYTES)
                 .collect()
                 .await
                 .map_err(|error| http(&endpoint, &*error))?;
             Ok::<_, TokenError>((status, Zeroizing::new(body.to_bytes().to_vec())))
         };
-        // This future drives the connection. The endpoint may close the connection before the whole answer is read, so a normal end
+        // This future drives the connection. The endpoint may close the connection before the whole response is read, so a normal end
         // is no error.
         let driven = async {
             match connection.await {
@@ -276,10 +279,10 @@ impl Endpoint {
         };
         let (status, body) = tokio::select! {
             biased;
-            answer = exchange => answer?,
+            result = exchange => result?,
             error = driven => return Err(http(&endpoint, &error)),
         };
-        read_answer(endpoint, status, &body)
+        read_response(endpoint, status, &body)
     }
 
     fn request(&self, uri: &Uri, secret: &Secret) -> Result<Request<Full<Bytes>>, ()> {
@@ -336,15 +339,15 @@ fn form(text: &str) -> String {
     encoded
 }
 
-fn read_answer(
+fn read_response(
     endpoint: String,
     status: StatusCode,
     body: &[u8],
 ) -> Result<(Secret, Duration), TokenError> {
-    let answer: Option<Answer> = serde_json::from_slice(body).ok();
+    let response: Option<TokenResponse> = serde_json::from_slice(body).ok();
     if !status.is_success() {
-        let words = answer
-            .and_then(|answer| answer.error)
+        let words = response
+            .and_then(|response| response.error)
             .map_or_else(String::new, |code| {
                 format!(" ({})", printable(&code, CODE_CHARS))
             });
@@ -354,12 +357,12 @@ fn read_answer(
             words,
         });
     }
-    let lifetime = answer
+    let lifetime = response
         .as_ref()
-        .and_then(Answer::lifetime)
-        .unwrap_or(UNSAID_LIFETIME);
-    let token = answer
-        .and_then(|answer| answer.access_token)
+        .and_then(TokenResponse::lifetime)
+        .unwrap_or(DEFAULT_LIFETIME);
+    let token = response
+        .and_then(|response| response.access_token)
         .filter(|token| !token.is_empty())
         .ok_or(TokenError::NoToken { endpoint })?;
     Ok((token.into(), lifetime))
@@ -370,10 +373,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_answer_has_a_token_or_says_why_not() {
+    fn a_response_has_a_token_or_an_error() {
         let read = |status: u16, body: &str| {
             let status = StatusCode::from_u16(status).unwrap();
-            read_answer("idp:443".to_owned(), status, body.as_bytes())
+            read_response("idp:443".to_owned(), status, body.as_bytes())
                 .map(|(token, lifetime)| (token.expose().to_owned(), lifetime.as_secs()))
                 .map_err(|error| error.to_string())
         };

@@ -153,7 +153,7 @@ mod tests {
     }
 
     #[test]
-    fn one_broker_that_refuses_what_others_take_waits_alone() {
+    fn a_broker_that_refuses_an_accepted_secret_pauses_alone() {
         let (now, right) = (Instant::now(), secret("right"));
         let mut refusals = Refusals::default();
         refusals.taken("a:1", &right);
@@ -169,7 +169,7 @@ mod tests {
     }
 
     #[test]
-    fn a_broker_that_asks_for_no_login_says_nothing_of_the_secret() {
+    fn a_broker_without_logins_proves_nothing_about_the_secret() {
         let (now, untried) = (Instant::now(), secret("untried"));
         let mut refusals = Refusals::default();
         refusals.refused("a:1", &untried, &LoginError::NotAsked, now, 0.0);

@@ -117,14 +117,14 @@ mod tests {
 
     #[test]
     fn bytes_that_are_cut_or_left_over_are_errors() {
-        let answer = DescribeAclsResponse::default().with_error_message(Some("no".into()));
+        let response = DescribeAclsResponse::default().with_error_message(Some("no".into()));
         let mut w = Writer::new();
-        answer.encode_body(3, &mut w);
+        response.encode_body(3, &mut w);
         let bytes = w.into_bytes().unwrap();
         let read = |bytes: &[u8]| {
             DescribeAclsResponse::decode_body(3, &mut Reader::new(bytes.to_vec().into()))
         };
-        assert_eq!(read(&bytes), Ok(answer));
+        assert_eq!(read(&bytes), Ok(response));
         assert!((0..bytes.len()).all(|cut| read(&bytes[..cut]).is_err()));
         assert!(read(&[&bytes, &b"x"[..]].concat()).is_err());
     }

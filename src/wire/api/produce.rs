@@ -1,4 +1,4 @@
-//! Appending record batches. Must not decide what an answer means.
+//! Appending record batches. Must not decide what a response means.
 //! After Kafka 4.4's `ProduceRequest.json`, `ProduceResponse.json`.
 
 use std::sync::Arc;
@@ -15,7 +15,7 @@ wire_api! {
 wire_struct! {
     pub struct ProduceRequest {
         transactional_id: Option<Arc<str>> [3..],
-        /// 1: the leader has it. -1: all in-sync replicas have it. 0 has no answer and is not used.
+        /// 1: the leader has it. -1: all in-sync replicas have it. 0 has no response and is not used.
         acks: i16 [0..],
         timeout_ms: i32 [0..],
         topic_data: Vec<TopicProduceData> [0..],

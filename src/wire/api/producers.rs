@@ -1,4 +1,4 @@
-//! Producer ids: which ones a partition knows (KIP-664), and getting a fresh one. Must not decide what an answer
+//! Producer ids: which ones a partition knows (KIP-664), and getting a fresh one. Must not decide what a response
 //! means.
 //! After Kafka 4.4's `DescribeProducersRequest.json`, `DescribeProducersResponse.json`,
 //! `InitProducerIdRequest.json`, `InitProducerIdResponse.json`.

@@ -1,4 +1,4 @@
-//! Logging in (KIP-43, KIP-152, KIP-368). Must not decide what an answer means, and never shows what is said.
+//! Logging in (KIP-43, KIP-152, KIP-368). Must not decide what a response means, and never shows what is said.
 //! After Kafka 4.4's `SaslHandshakeRequest.json`, `SaslHandshakeResponse.json`, `SaslAuthenticateRequest.json`,
 //! `SaslAuthenticateResponse.json`.
 

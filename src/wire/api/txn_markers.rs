@@ -1,4 +1,4 @@
-//! Control batches that end a transaction on the partitions named. Must not decide what an answer means.
+//! Control batches that end a transaction on the partitions named. Must not decide what a response means.
 //! After Kafka 4.4's `WriteTxnMarkersRequest.json`, `WriteTxnMarkersResponse.json`.
 
 use std::sync::Arc;

@@ -4,7 +4,7 @@
 
 use std::sync::Arc;
 
-use super::TopicAnswer;
+use super::TopicsResponse;
 use crate::domain::types::TopicId;
 use crate::wire::error_code::ErrorCode;
 use crate::wire::schema::{wire_api, wire_struct};
@@ -22,13 +22,13 @@ wire_struct! {
 }
 
 wire_struct! {
-    /// An element of every answer below: the result for one topic.
+    /// An element of every response below: the result for one topic.
     pub struct MirrorTopicResult {
         /// The topic name.
         name: Arc<str> [0..],
         /// The error code, or 0 if there was no error.
         error_code: ErrorCode [0..],
-        /// The error in words, or null if there was no error.
+        /// The error message, or null if there was no error.
         error_message: Option<Arc<str>> [0..],
     }
 }
@@ -79,7 +79,7 @@ macro_rules! topic_call {
             }
         }
 
-        impl TopicAnswer for $response {
+        impl TopicsResponse for $response {
             fn of_topics(
                 error_code: ErrorCode,
                 error_message: Option<Arc<str>>,

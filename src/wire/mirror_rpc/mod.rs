@@ -18,21 +18,21 @@ pub use self::views::*;
 use super::error_code::ErrorCode;
 use super::schema::Message;
 
-/// The common part of all answers to mirror calls.
-pub trait MirrorAnswer: Message + Default {
+/// The common part of all responses to mirror calls.
+pub trait MirrorResponse: Message + Default {
     /// The error of the whole call; 0 if there was none. Topics and partitions have errors of their own.
     fn error_code(&self) -> ErrorCode;
 
     /// The error message.
     fn error_message(&self) -> Option<&Arc<str>>;
 
-    /// The answer to a call that failed as a whole.
+    /// The response to a call that failed as a whole.
     fn refused(code: ErrorCode, message: Option<Arc<str>>) -> Self;
 }
 
-/// An answer that has only the results of topics.
-pub trait TopicAnswer: MirrorAnswer {
-    /// The answer with these results; the error is that of the call as a whole.
+/// A response that has only the results of topics.
+pub trait TopicsResponse: MirrorResponse {
+    /// The response with these results; the error is that of the call as a whole.
     fn of_topics(
         error_code: ErrorCode,
         error_message: Option<Arc<str>>,
@@ -40,9 +40,9 @@ pub trait TopicAnswer: MirrorAnswer {
     ) -> Self;
 }
 
-macro_rules! mirror_answers {
-    ($($answer:ident)+) => {$(
-        impl MirrorAnswer for $answer {
+macro_rules! mirror_responses {
+    ($($response:ident)+) => {$(
+        impl MirrorResponse for $response {
             fn error_code(&self) -> ErrorCode {
                 self.error_code
             }
@@ -62,8 +62,11 @@ macro_rules! mirror_answers {
     )+};
 }
 
-mirror_answers! {
+mirror_responses! {
     StartMirrorTopicsResponse StopMirrorTopicsResponse ListClusterMirrorsResponse DescribeClusterMirrorsResponse
     ReadMirrorStatesResponse WriteMirrorStatesResponse PauseMirrorTopicsResponse ResumeMirrorTopicsResponse
     DeleteClusterMirrorResponse RecoverMirrorTopicsResponse
 }
+
+// The released names. A trait can have no type alias.
+pub use self::{MirrorResponse as MirrorAnswer, TopicsResponse as TopicAnswer};

@@ -9,7 +9,7 @@ wire_struct! {
     pub struct RemovalQuery {
         /// The mirror name.
         mirror_name: Arc<str> [0..],
-        /// The topics. Without topics the answer says only whether the mirror removes records at all.
+        /// The topics. Without topics the response says only whether the mirror removes records at all.
         topic_names: Vec<Arc<str>> [0..],
         /// True if the command also makes paused or stopped topics mirror.
         starts: bool [0..],

@@ -20,7 +20,7 @@ wire_api! {
 }
 
 wire_struct! {
-    /// Asks for the states of partitions (ReadMirrorStates).
+    /// Requests the states of partitions (ReadMirrorStates).
     pub struct ReadMirrorStatesRequest {
         /// The cluster mirror name.
         mirror_name: Arc<str> [0..],

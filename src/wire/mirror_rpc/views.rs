@@ -14,9 +14,9 @@ wire_api! {
 }
 
 wire_struct! {
-    /// Asks for all mirrors (ListClusterMirrors).
+    /// Requests all mirrors (ListClusterMirrors).
     pub struct ListClusterMirrorsRequest {
-        /// Whether the answer should name topics.
+        /// Whether the response should name topics.
         include_topic_names: bool [0..],
     }
 }
@@ -62,11 +62,11 @@ wire_api! {
 }
 
 wire_struct! {
-    /// Asks for the progress of mirrors (DescribeClusterMirrors).
+    /// Requests the progress of mirrors (DescribeClusterMirrors).
     pub struct DescribeClusterMirrorsRequest {
         /// The mirrors; none: all.
         mirror_names: Vec<Arc<str>> [0..],
-        /// Whether the answer should have the operations that the caller may do.
+        /// Whether the response should have the operations that the caller may do.
         include_authorized_operations: bool [0..],
     }
     tagged {
@@ -74,7 +74,7 @@ wire_struct! {
         0 => cluster_id: Option<Arc<str>> [0..],
         /// For a failback: the partitions whose last mirrored epoch is wanted.
         1 => last_mirror_epoch_lookups: Vec<LastMirrorEpochLookup> [0..],
-        /// Ours: true to ask for the losses of a failover now. The answering process asks both clusters for all partitions.
+        /// Ours: true to request the losses of a failover now. The answering process asks both clusters for all partitions.
         1000 => forecast: bool [0..],
         /// Ours: asks which records a command would remove at the destination. The answering process compares both clusters.
         1010 => removal_queries: Vec<RemovalQuery> [0..],
@@ -113,7 +113,7 @@ wire_struct! {
         1001 => answering: Option<Arc<str>> [0..],
         /// Ours: the forecasts, if they were asked for.
         1002 => forecasts: Vec<MirrorForecast> [0..],
-        /// Ours: the answers to `removal_queries`, for the mirrors that the answering process has.
+        /// Ours: the responses to `removal_queries`, for the mirrors that the answering process has.
         1010 => removals: Vec<MirrorRemovals> [0..],
     }
 }

@@ -143,7 +143,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_malformed_is_refused() {
+    fn malformed_input_is_refused() {
         let long = vec![b'x'; 10_000_000];
         let cases: [(&[u8], PlainError); 10] = [
             (b"", PlainError::Parts),
@@ -164,7 +164,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_said_is_not_written() {
+    fn a_login_that_cannot_be_encoded_is_not_written() {
         assert_eq!(encode("", "pw").unwrap_err(), PlainError::EmptyUsername);
         assert_eq!(encode("tim", "").unwrap_err(), PlainError::EmptyPassword);
         assert_eq!(encode("t\0m", "pw").unwrap_err(), PlainError::Parts);

@@ -72,7 +72,7 @@ impl ScramClient {
         format!("{GS2_HEADER}{}", self.first_bare).into_bytes()
     }
 
-    /// The client-final message, as an answer to server-first. Everything is checked before the password is hashed; the
+    /// The client-final message, as a response to server-first. Everything is checked before the password is hashed; the
     /// hashing itself takes the processor for up to some tenths of a second, see [`Iterations`].
     ///
     /// After an error, and after the second call, the exchange is over.
@@ -197,7 +197,7 @@ mod tests {
     }
 
     /// A client that waits for server-final, without the price of getting there.
-    fn answered() -> ScramClient {
+    fn after_challenge() -> ScramClient {
         let mut client = client();
         client.step = Step::Verify {
             server_key: Zeroizing::new(vec![7; 32]),
@@ -216,7 +216,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_said_is_refused() {
+    fn a_login_that_cannot_be_encoded_is_refused() {
         let new = |username, nonce| {
             ScramClient::new(ScramHash::Sha512, username, "pencil", nonce).unwrap_err()
         };
@@ -312,9 +312,9 @@ mod tests {
 
     #[test]
     fn only_the_right_signature_finishes() {
-        assert_eq!(answered().finish(good_final().as_bytes()), Ok(()));
+        assert_eq!(after_challenge().finish(good_final().as_bytes()), Ok(()));
         let extended = format!("{},x=1", good_final());
-        assert_eq!(answered().finish(extended.as_bytes()), Ok(()));
+        assert_eq!(after_challenge().finish(extended.as_bytes()), Ok(()));
         let signature = malformed(SERVER_FINAL, "signature");
         let twice = format!("{0},{0}", good_final());
         for (server_final, wanted) in [
@@ -327,12 +327,14 @@ mod tests {
             ("v=AAAA", &ScramError::Signature),
             (&twice, &malformed(SERVER_FINAL, "extension")),
         ] {
-            let error = answered().finish(server_final.as_bytes()).unwrap_err();
+            let error = after_challenge()
+                .finish(server_final.as_bytes())
+                .unwrap_err();
             assert_eq!(error, *wanted, "{server_final}");
         }
         let long = vec![b'v'; 10_000_000];
         assert!(matches!(
-            answered().finish(&long),
+            after_challenge().finish(&long),
             Err(ScramError::TooLong { .. })
         ));
         let out_of_turn = ScramError::OutOfTurn {
@@ -342,9 +344,11 @@ mod tests {
     }
 
     #[test]
-    fn what_the_server_says_of_its_refusal_is_short_and_printable() {
+    fn the_error_message_of_a_server_is_short_and_printable() {
         let server_final = format!("e=invalid\u{1b}-proof {},x=1", "x".repeat(1000));
-        let error = answered().finish(server_final.as_bytes()).unwrap_err();
+        let error = after_challenge()
+            .finish(server_final.as_bytes())
+            .unwrap_err();
         let shown = error.to_string();
         assert!(shown.contains("invalid?-proof x"), "{shown}");
         assert!(shown.len() < 200 && !shown.contains("x=1"), "{shown}");
@@ -352,7 +356,7 @@ mod tests {
 
     #[test]
     fn secrets_are_not_shown() {
-        for client in [client(), answered()] {
+        for client in [client(), after_challenge()] {
             let shown = format!("{client:?}");
             assert!(
                 shown.contains("***") && !shown.contains("pencil"),
@@ -366,13 +370,13 @@ mod tests {
         #[test]
         fn any_bytes_are_refused(bytes in proptest::collection::vec(any::<u8>(), 0..100)) {
             prop_assert!(client().answer(&bytes).is_err());
-            prop_assert!(answered().finish(&bytes).is_err());
+            prop_assert!(after_challenge().finish(&bytes).is_err());
         }
 
         #[test]
         fn any_text_of_the_right_letters_is_refused(text in "[mrsiev=,A1 ]{0,60}") {
             prop_assert!(client().answer(text.as_bytes()).is_err());
-            prop_assert!(answered().finish(text.as_bytes()).is_err());
+            prop_assert!(after_challenge().finish(text.as_bytes()).is_err());
         }
 
         #[test]
@@ -380,7 +384,7 @@ mod tests {
             let mut server_final = good_final().into_bytes();
             prop_assume!(server_final[at] != byte);
             server_final[at] = byte;
-            prop_assert!(answered().finish(&server_final).is_err());
+            prop_assert!(after_challenge().finish(&server_final).is_err());
         }
     }
 }

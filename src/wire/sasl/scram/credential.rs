@@ -236,7 +236,7 @@ mod tests {
     }
 
     #[test]
-    fn a_credential_is_what_another_implementation_makes() {
+    fn a_credential_matches_another_implementation() {
         for (hash, wanted) in [(ScramHash::Sha256, SHA_256), (ScramHash::Sha512, SHA_512)] {
             let credential = ScramCredential::derive(hash, "pencil", SALT, iterations()).unwrap();
             assert_eq!(credential.to_string(), wanted);
@@ -253,7 +253,7 @@ mod tests {
     }
 
     #[test]
-    fn an_unknown_user_is_always_the_same_and_nobody_is_it() {
+    fn an_unknown_user_has_a_stable_credential_that_no_password_matches() {
         let make = |hash, secret: &[u8], username: &str| {
             ScramCredential::unknown_user(hash, secret, username, iterations())
         };
@@ -285,7 +285,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_malformed_is_refused() {
+    fn malformed_input_is_refused() {
         let change = |from: &str, to: &str| {
             assert!(SHA_256.contains(from), "{from}");
             SHA_256.replacen(from, to, 1)
@@ -328,7 +328,7 @@ mod tests {
         }
 
         #[test]
-        fn what_is_read_is_written_the_same(at in 0_usize..130, byte in 0x20_u8..0x7f) {
+        fn a_credential_survives_a_round_trip(at in 0_usize..130, byte in 0x20_u8..0x7f) {
             let mut text = SHA_256.as_bytes().to_vec();
             prop_assume!(at < text.len());
             text[at] = byte;

@@ -71,7 +71,7 @@ fn the_example_of_rfc_7677_is_spoken_by_both_sides() {
 }
 
 #[test]
-fn the_same_with_sha_512_is_what_another_implementation_says() {
+fn sha_512_matches_another_implementation() {
     // No RFC has an example; this one was computed by Python's hashlib and hmac from the inputs of RFC 7677.
     check_vector(
         ScramHash::Sha512,

@@ -118,7 +118,7 @@ impl ScramServer {
         Ok(message)
     }
 
-    /// Checks client-final. The answer is server-final; there is one only for a client that proved to know the password.
+    /// Checks client-final. The response is server-final; there is one only for a client that proved to know the password.
     pub fn verify(self, client_final: &[u8]) -> Result<Vec<u8>, ScramError> {
         let Some(challenge) = self.challenge else {
             return Err(ScramError::OutOfTurn {

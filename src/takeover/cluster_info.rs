@@ -1,9 +1,9 @@
-//! What a new broker must have in common with the real ones: the listener for brokers, a rack, the features. Must not register anything.
+//! Reads the settings that a new broker must share with the real brokers: the listener for brokers, a rack, the features. Must not register anything.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::trouble::Trouble;
+use super::error::TakeoverError;
 use crate::kafka::admin::{describe_broker_configs, effective};
 use crate::kafka::cluster::{Cluster, Lane, Topics};
 use crate::wire::api::api_versions::{ApiVersionsRequest, SupportedFeatureKey};
@@ -16,9 +16,9 @@ const PROTOCOLS: [(&str, i16); 4] = [
     ("SASL_SSL", 3),
 ];
 
-/// What the real brokers of the cluster have.
+/// The settings of the real brokers.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Surroundings {
+pub(super) struct ClusterInfo {
     pub(super) cluster_id: Arc<str>,
     /// The listener that brokers use among themselves.
     pub(super) listener: BrokerListener,
@@ -81,38 +81,46 @@ impl BrokerListener {
     }
 }
 
-/// Asks a real broker.
-pub(super) async fn look(cluster: &Cluster, timeout: Duration) -> Result<Surroundings, Trouble> {
+/// Reads the settings from a real broker.
+pub(super) async fn describe(
+    cluster: &Cluster,
+    timeout: Duration,
+) -> Result<ClusterInfo, TakeoverError> {
     const WHAT: &str = "the destination does not say how its brokers are set up";
     let metadata = cluster.refresh(Topics::Named(Vec::new())).await;
-    let metadata = metadata.map_err(|error| Trouble::passing(WHAT, &error))?;
+    let metadata = metadata.map_err(|error| TakeoverError::retriable(WHAT, &error))?;
     let Some((id, node)) = metadata.brokers.first_key_value() else {
-        return Err(Trouble::Passing(format!("{WHAT}: it lists no broker")));
+        return Err(TakeoverError::Passing(format!(
+            "{WHAT}: it lists no broker"
+        )));
     };
     let connection = cluster.broker(*id, Lane::Control).await;
-    let connection = connection.map_err(|error| Trouble::passing(WHAT, &error))?;
+    let connection = connection.map_err(|error| TakeoverError::retriable(WHAT, &error))?;
     let configs = describe_broker_configs(&connection, *id, timeout).await;
     let configs = configs.map_err(|error| {
-        let trouble = Trouble::passing(WHAT, &error);
+        let retriable = TakeoverError::retriable(WHAT, &error);
         match error.code() {
-            Some(_) => Trouble::Refused(format!("{trouble}; grant DescribeConfigs on the cluster")),
-            None => trouble,
+            Some(_) => {
+                TakeoverError::Refused(format!("{retriable}; grant DescribeConfigs on the cluster"))
+            }
+            None => retriable,
         }
     })?;
     let configs = effective(&configs);
     let is_set = |key: &str| configs.get(key).is_some_and(|value| !value.is_empty());
     if is_set("zookeeper.connect") && !is_set("process.roles") {
         let reason = "the destination uses ZooKeeper, and truncation needs KRaft: set on_divergence = \"recreate\"";
-        return Err(Trouble::Refused(reason.to_owned()));
+        return Err(TakeoverError::Refused(reason.to_owned()));
     }
-    let listener = BrokerListener::of(|key| configs.get(key).cloned()).map_err(Trouble::Refused)?;
+    let listener =
+        BrokerListener::of(|key| configs.get(key).cloned()).map_err(TakeoverError::Refused)?;
     let request = ApiVersionsRequest {
         client_software_name: "truemirror".into(),
         client_software_version: env!("CARGO_PKG_VERSION").into(),
     };
     let versions = connection.call(&request, timeout).await;
-    let versions = versions.map_err(|error| Trouble::passing(WHAT, &error))?;
-    Ok(Surroundings {
+    let versions = versions.map_err(|error| TakeoverError::retriable(WHAT, &error))?;
+    Ok(ClusterInfo {
         cluster_id: metadata.cluster_id.clone().unwrap_or_default(),
         listener,
         rack: node.rack.clone(),

@@ -1,11 +1,11 @@
-//! Why a takeover could not be done.
+//! The error of a takeover.
 
 use crate::domain::error_chain::chain;
 
 /// Why a takeover could not be done. Every partition has its real brokers again, or `heal` gives it back to them.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Trouble {
-    /// It may pass by itself.
+pub enum TakeoverError {
+    /// A retry may succeed.
     #[error("{0}")]
     Passing(String),
     /// An operator must act.
@@ -13,9 +13,9 @@ pub enum Trouble {
     Refused(String),
 }
 
-impl Trouble {
-    /// An error that may pass, with its causes.
-    pub(super) fn passing(what: &str, error: &(dyn std::error::Error + 'static)) -> Self {
+impl TakeoverError {
+    /// An error that is retriable, with its causes.
+    pub(super) fn retriable(what: &str, error: &(dyn std::error::Error + 'static)) -> Self {
         Self::Passing(format!("{what}: {}", chain(error)))
     }
 }

@@ -7,15 +7,15 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 /// The connections that a port may have. One address may have half of them.
 #[derive(Debug)]
-pub struct Places {
+pub struct ConnectionLimit {
     limit: usize,
     limit_of_address: usize,
     taken: Arc<Mutex<HashMap<IpAddr, usize>>>,
 }
 
-/// Why a connection gets no place.
+/// Why a connection is refused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum NoPlace {
+pub enum ConnectionLimitError {
     /// The port has as many connections as it may have.
     AllTaken {
         /// The limit of the port.
@@ -28,7 +28,7 @@ pub enum NoPlace {
     },
 }
 
-impl Places {
+impl ConnectionLimit {
     /// Allows `limit` connections in all, and half of them from one address.
     pub fn new(limit: usize) -> Self {
         Self {
@@ -38,37 +38,37 @@ impl Places {
         }
     }
 
-    /// Takes a place for one connection from `address`. Dropping the `Place` frees it.
+    /// Takes a permit for one connection from `address`. Dropping the `ConnectionPermit` frees it.
     ///
     /// # Errors
-    /// [`NoPlace`].
-    pub fn take(&self, address: IpAddr) -> Result<Place, NoPlace> {
+    /// [`ConnectionLimitError`].
+    pub fn take(&self, address: IpAddr) -> Result<ConnectionPermit, ConnectionLimitError> {
         let mut taken = self.taken.lock().unwrap_or_else(PoisonError::into_inner);
         let all: usize = taken.values().sum();
         if all >= self.limit {
-            return Err(NoPlace::AllTaken { limit: self.limit });
+            return Err(ConnectionLimitError::AllTaken { limit: self.limit });
         }
         let of_address = taken.get(&address).copied().unwrap_or(0);
         if of_address >= self.limit_of_address {
             let limit = self.limit_of_address;
-            return Err(NoPlace::AllOfAddress { limit });
+            return Err(ConnectionLimitError::AllOfAddress { limit });
         }
         taken.insert(address, of_address.saturating_add(1));
-        Ok(Place {
+        Ok(ConnectionPermit {
             address,
             taken: Arc::clone(&self.taken),
         })
     }
 }
 
-/// The place of one connection.
+/// The permit of one connection.
 #[derive(Debug)]
-pub struct Place {
+pub struct ConnectionPermit {
     address: IpAddr,
     taken: Arc<Mutex<HashMap<IpAddr, usize>>>,
 }
 
-impl Drop for Place {
+impl Drop for ConnectionPermit {
     fn drop(&mut self) {
         let mut taken = self.taken.lock().unwrap_or_else(PoisonError::into_inner);
         let left = taken
@@ -87,16 +87,21 @@ mod tests {
     use super::*;
 
     #[test]
-    fn one_address_leaves_half_of_the_places_to_others() {
-        let places = Places::new(5);
+    fn one_address_leaves_half_of_the_connections_to_others() {
+        let connection_limit = ConnectionLimit::new(5);
         let (one, other) = (IpAddr::from([10, 0, 0, 1]), IpAddr::from([10, 0, 0, 2]));
-        let mut taken: Vec<Place> = (0..3).map(|_| places.take(one).unwrap()).collect();
-        let refused = |address| places.take(address).unwrap_err();
-        assert_eq!(refused(one), NoPlace::AllOfAddress { limit: 3 });
-        taken.extend((0..2).map(|_| places.take(other).unwrap()));
-        assert_eq!(refused(other), NoPlace::AllTaken { limit: 5 });
+        let mut taken: Vec<ConnectionPermit> = (0..3)
+            .map(|_| connection_limit.take(one).unwrap())
+            .collect();
+        let refused = |address| connection_limit.take(address).unwrap_err();
+        assert_eq!(
+            refused(one),
+            ConnectionLimitError::AllOfAddress { limit: 3 }
+        );
+        taken.extend((0..2).map(|_| connection_limit.take(other).unwrap()));
+        assert_eq!(refused(other), ConnectionLimitError::AllTaken { limit: 5 });
         taken.clear();
-        assert!(places.take(one).is_ok());
-        assert!(places.taken.lock().unwrap().is_empty());
+        assert!(connection_limit.take(one).is_ok());
+        assert!(connection_limit.taken.lock().unwrap().is_empty());
     }
 }
