@@ -136,7 +136,7 @@ impl Handle {
         key: fn(&A) -> &MirrorPartition,
         here: impl FnOnce(Vec<A>) -> F + Send,
         request: impl Fn(&[A]) -> R + Send,
-        results: fn(R::Response) -> BTreeMap<TopicPartition, Result<T, Unavailable>>,
+        results: fn(R::Response) -> ByPartition<T>,
     ) -> Vec<Result<T, Unavailable>>
     where
         F: Future<Output = Vec<Result<T, Unavailable>>> + Send,
@@ -177,6 +177,8 @@ impl Handle {
         in_order(total, local.chain(remote.into_iter().flatten()))
     }
 }
+
+type ByPartition<T> = BTreeMap<TopicPartition, Result<T, Unavailable>>;
 
 /// The position of each partition among the caller's items.
 type Positions = Vec<(usize, TopicPartition)>;

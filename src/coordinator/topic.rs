@@ -15,7 +15,7 @@ use crate::kafka::connect::ConnectError;
 use crate::kafka::connection::RequestError;
 use crate::wire::error_code::ErrorCode;
 
-/// Pause before the second look at a missing topic. A broker that has just started knows all topics by then.
+/// Pause before the second check of a missing topic. A broker that has just started knows all topics by then.
 const CHECK_PAUSE: Duration = Duration::from_secs(1);
 
 /// The settings of the state topic.
@@ -67,31 +67,20 @@ impl TopicIds {
 /// Returns when the topic is certainly gone: two metadata responses in a row, with a pause between them, must show it. So a starting
 /// broker, an election or an unreachable cluster does not count.
 pub(super) async fn until_lost(cluster: &Cluster, name: &Arc<str>, ids: &TopicIds) {
-    let mut news = cluster.watch();
+    let is_lost = |found: Option<&TopicMetadata>| found.is_some_and(|topic| ids.lost_by(topic));
+    let mut leaders = cluster.watch();
     loop {
-        let known = Arc::clone(&news.borrow_and_update());
-        if !known
-            .topics
-            .get(name)
-            .is_some_and(|topic| ids.lost_by(topic))
-        {
-            if news.changed().await.is_err() {
-                return std::future::pending().await;
-            }
-            continue;
+        let suspected = leaders.wait_for(|known| is_lost(known.topics.get(name)));
+        if suspected.await.is_err() {
+            return std::future::pending().await;
         }
-        let look = async || {
+        let check = async || {
             let response = cluster.refresh(Topics::Named(vec![Arc::clone(name)])).await;
-            response.is_ok_and(|found| {
-                found
-                    .topics
-                    .get(name)
-                    .is_some_and(|topic| ids.lost_by(topic))
-            })
+            response.is_ok_and(|found| is_lost(found.topics.get(name)))
         };
-        let lost = look().await;
+        let lost = check().await;
         sleep(CHECK_PAUSE).await;
-        if lost && look().await {
+        if lost && check().await {
             return;
         }
     }

@@ -478,36 +478,25 @@ impl Inner {
         metadata: &Metadata,
         connection: &Connection,
     ) -> Result<(), ClusterError> {
-        let Some(found) = &metadata.cluster_id else {
-            return match self.cluster_id.get() {
-                None => Ok(()),
-                Some(expected) => Err(self.another_cluster(expected, "none".into(), connection)),
-            };
-        };
-        let expected = self.cluster_id.get_or_init(|| {
-            info!(side = %self.options.side, cluster_id = %found, peer = connection.peer(), "first contact");
-            Arc::clone(found)
+        let found = metadata.cluster_id.as_ref();
+        let expected = found.map(|found| {
+            self.cluster_id.get_or_init(|| {
+                info!(side = %self.options.side, cluster_id = %found, peer = connection.peer(), "first contact");
+                Arc::clone(found)
+            })
         });
-        if expected == found {
+        let expected = expected.or_else(|| self.cluster_id.get());
+        let Some(expected) = expected.filter(|expected| Some(*expected) != found) else {
             return Ok(());
-        }
-        Err(self.another_cluster(expected, Arc::clone(found), connection))
-    }
-
-    fn another_cluster(
-        &self,
-        expected: &Arc<str>,
-        found: Arc<str>,
-        connection: &Connection,
-    ) -> ClusterError {
+        };
         // The connection leads to another cluster, so nothing more is sent on it.
         connection.close();
-        ClusterError::AnotherCluster {
+        Err(ClusterError::AnotherCluster {
             side: self.options.side,
             expected: Arc::clone(expected),
-            found,
+            found: found.map_or_else(|| "none".into(), Arc::clone),
             address: connection.peer().into(),
-        }
+        })
     }
 
     fn absorb(&self, metadata: &Metadata, everything: bool) {

@@ -32,13 +32,7 @@ impl Draft<'_> {
             ..old.clone()
         };
         if new != old || old.state_epoch == 0 {
-            let state_epoch = old.state_epoch.saturating_add(1);
-            self.put(
-                StateKey::Mirror {
-                    mirror: Arc::clone(mirror),
-                },
-                Some(StateValue::Mirror(MirrorValue { state_epoch, ..new })),
-            );
+            self.put_mirror(mirror, new);
         }
     }
 
@@ -47,7 +41,7 @@ impl Draft<'_> {
     /// # Errors
     /// [`Refusal::UnknownMirror`], [`Refusal::NotEmpty`].
     pub fn delete_mirror(&mut self, mirror: &Arc<str>, dry_run: bool) -> Result<(), Refusal> {
-        let known = self.mirror(mirror).cloned().ok_or(Refusal::UnknownMirror)?;
+        let mut known = self.mirror(mirror).cloned().ok_or(Refusal::UnknownMirror)?;
         for key in self.keys_of(mirror) {
             // The record has the values to set back, so it must stay until the stop is complete.
             if let StateKey::Topic { topic, .. } = key
@@ -59,18 +53,8 @@ impl Draft<'_> {
             }
         }
         if !known.deleting && !dry_run {
-            let state_epoch = known.state_epoch.saturating_add(1);
-            let value = MirrorValue {
-                deleting: true,
-                state_epoch,
-                ..known
-            };
-            self.put(
-                StateKey::Mirror {
-                    mirror: Arc::clone(mirror),
-                },
-                Some(StateValue::Mirror(value)),
-            );
+            known.deleting = true;
+            self.put_mirror(mirror, known);
         }
         Ok(())
     }
@@ -117,6 +101,12 @@ impl Draft<'_> {
                 self.put(key, None);
             }
         }
+    }
+
+    fn put_mirror(&mut self, mirror: &Arc<str>, mut value: MirrorValue) {
+        value.state_epoch = value.state_epoch.saturating_add(1);
+        let mirror = Arc::clone(mirror);
+        self.put(StateKey::Mirror { mirror }, Some(StateValue::Mirror(value)));
     }
 
     /// The keys of a mirror in the log and in this draft, including keys that the draft removes.

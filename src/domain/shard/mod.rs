@@ -84,10 +84,7 @@ impl Shard {
 
     /// The topics of a mirror that have a record.
     pub fn topics_of(&self, of: &Arc<str>) -> impl Iterator<Item = (&Arc<str>, &TopicValue)> {
-        let first = StateKey::Topic {
-            mirror: Arc::clone(of),
-            topic: "".into(),
-        };
+        let first = topic_key(of, &"".into());
         self.values
             .range(first..)
             .map_while(move |(key, stored)| match (key, &stored.value) {
@@ -105,10 +102,7 @@ impl Shard {
     ) -> impl Iterator<Item = (&MirrorPartition, &PartitionValue)> {
         let first = StateKey::Partition(MirrorPartition {
             mirror: Arc::clone(of),
-            partition: TopicPartition {
-                topic: "".into(),
-                partition: i32::MIN,
-            },
+            partition: TopicPartition::new("", i32::MIN),
         });
         self.values
             .range(first..)

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use super::{Draft, topic_key};
+use super::Draft;
 use crate::domain::state_topic::values::TopicValue;
 
 impl Draft<'_> {
@@ -16,20 +16,13 @@ impl Draft<'_> {
     ) -> BTreeSet<Arc<str>> {
         let mut ours = BTreeSet::new();
         for topic in topics {
-            let Some(old) = self.topic(mirror, &topic) else {
-                continue;
-            };
-            if !old.may_be_denied() {
-                continue;
+            if self
+                .topic(mirror, &topic)
+                .is_some_and(TopicValue::may_be_denied)
+            {
+                self.update_topic(mirror, &topic, |new| new.write_denied = true);
+                ours.insert(topic);
             }
-            if !old.write_denied {
-                let new = TopicValue {
-                    write_denied: true,
-                    ..old.clone()
-                };
-                self.put_topic(topic_key(mirror, &topic), new);
-            }
-            ours.insert(topic);
         }
         ours
     }
@@ -41,14 +34,7 @@ impl Draft<'_> {
         topics: impl IntoIterator<Item = Arc<str>>,
     ) {
         for topic in topics {
-            let denied = self.topic(mirror, &topic).filter(|old| old.write_denied);
-            if let Some(old) = denied {
-                let new = TopicValue {
-                    write_denied: false,
-                    ..old.clone()
-                };
-                self.put_topic(topic_key(mirror, &topic), new);
-            }
+            self.update_topic(mirror, &topic, |new| new.write_denied = false);
         }
     }
 }

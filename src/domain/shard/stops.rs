@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use super::{Draft, Refusal, TopicChange, topic_key};
+use super::{Draft, Refusal, TopicChange};
 use crate::domain::state_topic::state::DesiredState;
 use crate::domain::state_topic::values::{Addition, TopicValue};
 
@@ -33,7 +33,7 @@ impl Draft<'_> {
                 stop_adds,
                 ..old
             };
-            self.put_topic(topic_key(mirror, topic), new);
+            self.put_topic(mirror, topic, new);
         }
         Ok(())
     }
@@ -41,21 +41,9 @@ impl Draft<'_> {
     /// Ends the wait of a stop for new partitions. `exists` says that the mirror has created or accepted the destination topic. Otherwise
     /// a new topic loses its record, because there is nothing to stop.
     pub(crate) fn end_additions(&mut self, mirror: &Arc<str>, topic: &Arc<str>, exists: bool) {
-        let Some(old) = self.topic(mirror, topic).cloned() else {
-            return;
-        };
-        match old.stop_adds {
-            None => {}
-            Some(Addition::Topic) if !exists => {
-                self.forget_topic(mirror, topic);
-            }
-            Some(Addition::Topic | Addition::Partitions) => {
-                let new = TopicValue {
-                    stop_adds: None,
-                    ..old
-                };
-                self.put_topic(topic_key(mirror, topic), new);
-            }
+        match self.topic(mirror, topic).and_then(|old| old.stop_adds) {
+            Some(Addition::Topic) if !exists => self.forget_topic(mirror, topic),
+            Some(_) | None => self.update_topic(mirror, topic, |new| new.stop_adds = None),
         }
     }
 
@@ -71,7 +59,7 @@ impl Draft<'_> {
                 desired: DesiredState::Stopped,
                 ..TopicValue::default()
             };
-            self.put_topic(topic_key(mirror, topic), stopped);
+            self.put_topic(mirror, topic, stopped);
         }
         leaves
     }

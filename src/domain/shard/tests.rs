@@ -628,7 +628,7 @@ fn a_stopped_topic_is_still_known_when_its_mirror_is_forgotten() {
             destination_topic_id: id,
             ..TopicValue::default()
         };
-        draft.put_topic(topic_key(&mirror, topic), value);
+        draft.put_topic(&mirror, topic, value);
     }
     for _ in 0..2 {
         draft.forget_mirror(&mirror);

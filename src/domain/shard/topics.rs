@@ -42,20 +42,15 @@ impl Draft<'_> {
         change: TopicChange,
         seen_offset: Option<i64>,
     ) -> Result<bool, Refusal> {
-        let key = topic_key(mirror, topic);
         let desired = self.would_change_topic(mirror, topic, change, seen_offset)?;
         let old = self.topic(mirror, topic).cloned().unwrap_or_default();
         if desired == old.desired {
             return Ok(false);
         }
-        self.put_topic(
-            key,
-            TopicValue {
-                desired,
-                stop_adds: None,
-                ..old
-            },
-        );
+        self.update_topic(mirror, topic, |new| {
+            new.desired = desired;
+            new.stop_adds = None;
+        });
         Ok(true)
     }
 
@@ -103,7 +98,6 @@ impl Draft<'_> {
     /// Records a topic before the mirror works on it. Keeps the desired state, the mark of a recreation with its id, the record of our ACL and
     /// the name of the rescue topic. Keeps the first number of partitions while the same destination topic is held.
     pub fn remember_topic(&mut self, mirror: &Arc<str>, topic: &Arc<str>, seen: TopicValue) {
-        let key = topic_key(mirror, topic);
         let old = self.topic(mirror, topic);
         let held = old.filter(|old| {
             old.destination_topic_id == seen.destination_topic_id
@@ -126,14 +120,14 @@ impl Draft<'_> {
             ..seen
         };
         if old != Some(&new) {
-            self.put_topic(key, new);
+            self.put_topic(mirror, topic, new);
         }
     }
 
     /// Gives a topic to the mirror, unless the mirror has begun with the topic.
     pub fn begin_topic(&mut self, mirror: &Arc<str>, topic: &Arc<str>) {
         if self.topic(mirror, topic).is_none() {
-            self.put_topic(topic_key(mirror, topic), TopicValue::default());
+            self.put_topic(mirror, topic, TopicValue::default());
         }
     }
 
@@ -151,17 +145,11 @@ impl Draft<'_> {
         topic: &Arc<str>,
         restored_configs: Vec<Wanted>,
     ) -> bool {
-        let Some(old) = self.topic(mirror, topic).filter(|old| old.is_held()) else {
-            return false;
-        };
-        if old.restored_configs != restored_configs {
-            let new = TopicValue {
-                restored_configs,
-                ..old.clone()
-            };
-            self.put_topic(topic_key(mirror, topic), new);
+        let is_held = self.topic(mirror, topic).is_some_and(TopicValue::is_held);
+        if is_held {
+            self.update_topic(mirror, topic, |new| new.restored_configs = restored_configs);
         }
-        true
+        is_held
     }
 
     /// Records the id of a destination topic, with or without the mark of a recreation. Returns false and writes nothing if the topic should
@@ -174,7 +162,6 @@ impl Draft<'_> {
         destination_topic_id: TopicId,
         recreating: bool,
     ) -> bool {
-        let key = topic_key(mirror, topic);
         let old = self.topic(mirror, topic).cloned().unwrap_or_default();
         if recreating && old.desired != DesiredState::Mirroring {
             return false;
@@ -195,7 +182,7 @@ impl Draft<'_> {
             ..old.clone()
         };
         if new != old {
-            self.put_topic(key, new);
+            self.put_topic(mirror, topic, new);
         }
         true
     }
@@ -207,38 +194,38 @@ impl Draft<'_> {
         topic: &Arc<str>,
         rescue_topic: Option<Arc<str>>,
     ) {
-        let Some(old) = self.topic(mirror, topic) else {
-            return;
-        };
-        if old.rescue_topic != rescue_topic {
-            let new = TopicValue {
-                rescue_is_open: rescue_topic.is_some(),
-                rescue_topic,
-                ..old.clone()
-            };
-            self.put_topic(topic_key(mirror, topic), new);
-        }
+        self.update_topic(mirror, topic, |new| {
+            if new.rescue_topic != rescue_topic {
+                new.rescue_is_open = rescue_topic.is_some();
+                new.rescue_topic = rescue_topic;
+            }
+        });
     }
 
     /// Records that the rescued records are cut from their topic. The next repair gets another rescue topic.
     pub fn close_rescue(&mut self, mirror: &Arc<str>, topic: &Arc<str>) {
-        if let Some(old) = self.topic(mirror, topic).filter(|old| old.rescue_is_open) {
-            let new = TopicValue {
-                rescue_is_open: false,
-                ..old.clone()
-            };
-            self.put_topic(topic_key(mirror, topic), new);
+        self.update_topic(mirror, topic, |new| new.rescue_is_open = false);
+    }
+
+    /// Changes the record of a topic. Writes nothing if the topic has no record, or if the record stays the same.
+    pub(super) fn update_topic(
+        &mut self,
+        mirror: &Arc<str>,
+        topic: &Arc<str>,
+        change: impl FnOnce(&mut TopicValue),
+    ) {
+        let Some(old) = self.topic(mirror, topic) else {
+            return;
+        };
+        let mut new = old.clone();
+        change(&mut new);
+        if new != *old {
+            self.put_topic(mirror, topic, new);
         }
     }
 
-    pub(super) fn put_topic(&mut self, key: StateKey, value: TopicValue) {
-        let state_epoch = value.state_epoch.saturating_add(1);
-        self.put(
-            key,
-            Some(StateValue::Topic(TopicValue {
-                state_epoch,
-                ..value
-            })),
-        );
+    pub(super) fn put_topic(&mut self, mirror: &Arc<str>, topic: &Arc<str>, mut value: TopicValue) {
+        value.state_epoch = value.state_epoch.saturating_add(1);
+        self.put(topic_key(mirror, topic), Some(StateValue::Topic(value)));
     }
 }
