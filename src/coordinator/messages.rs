@@ -7,7 +7,7 @@ use super::{ReadResponse, Unavailable, WriteResponse};
 use crate::domain::shard::{PartitionWrite, Refusal, last_mirror};
 use crate::domain::state_topic::state::PartitionState;
 use crate::domain::state_topic::values::{Divergence, MirrorPartition, PartitionValue};
-use crate::domain::types::{LeaderEpoch, TopicId, TopicPartition};
+use crate::domain::types::{LeaderEpoch, TopicId, TopicPartition, by_topic};
 use crate::wire::error_code::ErrorCode;
 use crate::wire::mirror_rpc::{
     ReadMirrorStatesPartition, ReadMirrorStatesPartitionResult, ReadMirrorStatesRequest,
@@ -47,7 +47,7 @@ pub fn refused(refusal: &Refusal) -> (ErrorCode, Option<Arc<str>>) {
 }
 
 /// A peer's error code as a refusal or a temporary error.
-fn meaning(code: ErrorCode, words: Option<Arc<str>>) -> Result<Refusal, Unavailable> {
+fn meaning(code: ErrorCode, message: Option<Arc<str>>) -> Result<Refusal, Unavailable> {
     match code {
         ErrorCode::NOT_COORDINATOR => Err(Unavailable::NoCoordinator),
         ErrorCode::COORDINATOR_NOT_AVAILABLE => Err(Unavailable::Busy),
@@ -56,7 +56,7 @@ fn meaning(code: ErrorCode, words: Option<Arc<str>>) -> Result<Refusal, Unavaila
             Err(Unavailable::Loading)
         }
         code => Ok(Refusal::Elsewhere(
-            words.unwrap_or_else(|| code.to_string().into()),
+            message.unwrap_or_else(|| code.to_string().into()),
         )),
     }
 }
@@ -86,109 +86,98 @@ pub(super) fn write_request(
     incarnation: &Arc<str>,
     writes: &[(MirrorPartition, PartitionWrite)],
 ) -> WriteMirrorStatesRequest {
-    let mut topics: BTreeMap<Arc<str>, Vec<WriteMirrorStatesPartition>> = BTreeMap::new();
-    for (key, write) in writes {
+    let partitions = writes.iter().map(|(key, write)| {
         let last = write.last_mirror;
-        topics
-            .entry(Arc::clone(&key.partition.topic))
-            .or_default()
-            .push(WriteMirrorStatesPartition {
-                partition_index: key.partition.partition,
-                last_mirror_epoch: last.map_or(-1, |last| last.last_mirror_epoch.0),
-                state: write.state.unwrap_or_default().number(),
-                state_epoch: write.expected_state_epoch.unwrap_or(-1),
-                error_message: write.error_message.clone(),
-                last_mirror_offset: last.map_or(-1, |last| last.last_mirror_offset),
-                adopted_below: write.adopted_below.unwrap_or(-1),
-                producer_generation: write.producer_generation.unwrap_or(-1),
-                retry_attempt: write.retry_attempt.unwrap_or(-2),
-                diverged_topic_id: diverged_topic_id(write.divergence),
-                diverged_at: write.divergence.map_or(-1, |found| found.offset),
-                gap_from: write
-                    .doubts
-                    .map_or(-2, |doubts| doubts.gap.map_or(-1, |(from, _)| from)),
-                gap_end: write
-                    .doubts
-                    .and_then(|doubts| doubts.gap)
-                    .map_or(-1, |(_, end)| end),
-                uncertain_from: write
-                    .doubts
-                    .and_then(|doubts| doubts.uncertain_from)
-                    .unwrap_or(-1),
-                history: write.history.map(Into::into).unwrap_or_default(),
-            });
-    }
+        let partition = WriteMirrorStatesPartition {
+            partition_index: key.partition.partition,
+            last_mirror_epoch: last.map_or(-1, |last| last.last_mirror_epoch.0),
+            state: write.state.unwrap_or_default().number(),
+            state_epoch: write.expected_state_epoch.unwrap_or(-1),
+            error_message: write.error_message.clone(),
+            last_mirror_offset: last.map_or(-1, |last| last.last_mirror_offset),
+            adopted_below: write.adopted_below.unwrap_or(-1),
+            producer_generation: write.producer_generation.unwrap_or(-1),
+            retry_attempt: write.retry_attempt.unwrap_or(-2),
+            diverged_topic_id: diverged_topic_id(write.divergence),
+            diverged_at: write.divergence.map_or(-1, |found| found.offset),
+            gap_from: write
+                .doubts
+                .map_or(-2, |doubts| doubts.gap.map_or(-1, |(from, _)| from)),
+            gap_end: write
+                .doubts
+                .and_then(|doubts| doubts.gap)
+                .map_or(-1, |(_, end)| end),
+            uncertain_from: write
+                .doubts
+                .and_then(|doubts| doubts.uncertain_from)
+                .unwrap_or(-1),
+            history: write.history.map(Into::into).unwrap_or_default(),
+        };
+        (&key.partition, partition)
+    });
     WriteMirrorStatesRequest {
         mirror_name: Arc::clone(mirror),
-        topics: topics
-            .into_iter()
-            .map(|(name, partitions)| WriteMirrorStatesTopic { name, partitions })
-            .collect(),
+        topics: by_topic(partitions, |name, partitions| WriteMirrorStatesTopic {
+            name,
+            partitions,
+        }),
         stopped_topics: Vec::new(),
         incarnation: Arc::clone(incarnation),
     }
 }
 
-/// The answer to each write, by partition.
-pub(super) fn write_answers(
+/// The response to each write, by partition.
+pub(super) fn write_results(
     response: WriteMirrorStatesResponse,
 ) -> BTreeMap<TopicPartition, WriteResponse> {
-    let mut answers = BTreeMap::new();
+    let mut results = BTreeMap::new();
     for topic in response.topics {
         for one in topic.partitions {
-            let partition = TopicPartition {
-                topic: Arc::clone(&topic.name),
-                partition: one.partition_index,
-            };
-            let answer = if one.error_code.is_none() {
+            let partition = TopicPartition::of(&topic.name, one.partition_index);
+            let result = if one.error_code.is_none() {
                 Ok(Ok(one.state_epoch))
             } else {
                 meaning(one.error_code, one.error_message).map(Err)
             };
-            answers.insert(partition, answer);
+            results.insert(partition, result);
         }
     }
-    answers
+    results
 }
 
 /// A read request for partitions of one mirror.
 pub(super) fn read_request(mirror: &Arc<str>, keys: &[MirrorPartition]) -> ReadMirrorStatesRequest {
-    let mut topics: BTreeMap<Arc<str>, Vec<ReadMirrorStatesPartition>> = BTreeMap::new();
-    for key in keys {
-        topics
-            .entry(Arc::clone(&key.partition.topic))
-            .or_default()
-            .push(ReadMirrorStatesPartition {
-                partition_index: key.partition.partition,
-            });
-    }
+    let partitions = keys.iter().map(|key| {
+        let partition_index = key.partition.partition;
+        (
+            &key.partition,
+            ReadMirrorStatesPartition { partition_index },
+        )
+    });
     ReadMirrorStatesRequest {
         mirror_name: Arc::clone(mirror),
-        topics: topics
-            .into_iter()
-            .map(|(name, partitions)| ReadMirrorStatesTopic { name, partitions })
-            .collect(),
+        topics: by_topic(partitions, |name, partitions| ReadMirrorStatesTopic {
+            name,
+            partitions,
+        }),
     }
 }
 
-/// The answer to each read, by partition.
-pub(super) fn read_answers(
+/// The response to each read, by partition.
+pub(super) fn read_results(
     response: ReadMirrorStatesResponse,
 ) -> BTreeMap<TopicPartition, ReadResponse> {
-    let mut answers = BTreeMap::new();
+    let mut results = BTreeMap::new();
     for topic in response.topics {
         for one in topic.partitions {
-            let partition = TopicPartition {
-                topic: Arc::clone(&topic.name),
-                partition: one.partition_index,
-            };
-            answers.insert(partition, read_answer(one));
+            let partition = TopicPartition::of(&topic.name, one.partition_index);
+            results.insert(partition, read_state(one));
         }
     }
-    answers
+    results
 }
 
-fn read_answer(one: ReadMirrorStatesPartitionResult) -> ReadResponse {
+fn read_state(one: ReadMirrorStatesPartitionResult) -> ReadResponse {
     if !one.error_code.is_none() {
         return Err(meaning(one.error_code, None)
             .err()
@@ -211,9 +200,9 @@ fn read_answer(one: ReadMirrorStatesPartitionResult) -> ReadResponse {
     Ok((known.then_some(value), last))
 }
 
-/// The answer to one read.
-pub fn read_result(index: i32, answer: ReadResponse) -> ReadMirrorStatesPartitionResult {
-    match answer {
+/// The response to one read.
+pub fn read_result(index: i32, response: ReadResponse) -> ReadMirrorStatesPartitionResult {
+    match response {
         Ok((state, last)) => {
             let state_epoch = state.as_ref().map_or(-1, |value| value.state_epoch);
             let value = state.unwrap_or_default();
@@ -249,9 +238,9 @@ pub fn read_result(index: i32, answer: ReadResponse) -> ReadMirrorStatesPartitio
     }
 }
 
-/// The answer to one write.
-pub fn write_result(index: i32, answer: WriteResponse) -> WriteMirrorStatesPartitionResult {
-    let (state_epoch, (error_code, error_message)) = match answer {
+/// The response to one write.
+pub fn write_result(index: i32, response: WriteResponse) -> WriteMirrorStatesPartitionResult {
+    let (state_epoch, (error_code, error_message)) = match response {
         Ok(Ok(state_epoch)) => (state_epoch, (ErrorCode::NONE, None)),
         Ok(Err(refusal)) => (-1, refused(&refusal)),
         Err(reason) => (-1, unavailable(reason)),
@@ -330,7 +319,7 @@ mod tests {
     }
 
     #[test]
-    fn answers_come_back_as_they_were_given() {
+    fn responses_survive_a_round_trip() {
         let refusal = Refusal::UnknownTopic;
         for (given, wanted) in [
             (Ok(Ok(5)), Ok(Ok(5))),
@@ -352,8 +341,8 @@ mod tests {
                 }],
                 ..WriteMirrorStatesResponse::default()
             };
-            let answers = write_answers(response);
-            assert_eq!(answers.get(&key(4).partition), Some(&wanted));
+            let results = write_results(response);
+            assert_eq!(results.get(&key(4).partition), Some(&wanted));
         }
         let value = PartitionValue {
             state: PartitionState::Failed,
@@ -367,7 +356,7 @@ mod tests {
             Ok((None, None)),
             Err(Unavailable::Loading),
         ] {
-            assert_eq!(read_answer(read_result(0, given.clone())), given);
+            assert_eq!(read_state(read_result(0, given.clone())), given);
         }
     }
 }

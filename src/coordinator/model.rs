@@ -58,7 +58,7 @@ impl Followed {
     }
 }
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 struct Inner {
     shards: RwLock<Vec<Followed>>,
     version: watch::Sender<u64>,
@@ -67,20 +67,9 @@ struct Inner {
 /// The read model. Cheap to clone; all clones show the same.
 ///
 /// Memory: as the [`Shard`]s in it.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub struct ReadModel {
     inner: Arc<Inner>,
-}
-
-impl Default for ReadModel {
-    fn default() -> Self {
-        Self {
-            inner: Arc::new(Inner {
-                shards: RwLock::default(),
-                version: watch::Sender::new(0),
-            }),
-        }
-    }
 }
 
 impl ReadModel {
@@ -111,8 +100,8 @@ impl ReadModel {
     /// The states of an earlier topic that are missing in the log of this partition. See [`Shard::restored_from`].
     pub(super) fn restored(&self, partition: i32, log: &Shard) -> Vec<StateRecord> {
         let shards = self.read();
-        let place = usize::try_from(partition).ok();
-        let followed = place.and_then(|place| shards.get(place));
+        let shard_index = usize::try_from(partition).ok();
+        let followed = shard_index.and_then(|shard_index| shards.get(shard_index));
         let remembered = followed.and_then(|followed| followed.remembered.as_ref());
         remembered.map_or_else(Vec::new, |remembered| log.restored_from(remembered))
     }
@@ -127,8 +116,9 @@ impl ReadModel {
     ) {
         {
             let mut shards = self.write();
-            let place = usize::try_from(partition).ok();
-            let Some(followed) = place.and_then(|place| shards.get_mut(place)) else {
+            let shard_index = usize::try_from(partition).ok();
+            let Some(followed) = shard_index.and_then(|shard_index| shards.get_mut(shard_index))
+            else {
                 return;
             };
             let news = !records.is_empty() || caught_up && !followed.caught_up;
@@ -171,7 +161,7 @@ impl ReadModel {
         let unread = (0..).zip(shards.iter());
         unread
             .filter(|(_, followed)| !followed.caught_up)
-            .map(|(place, _)| place)
+            .map(|(shard_index, _)| shard_index)
             .collect()
     }
 
@@ -184,58 +174,50 @@ impl ReadModel {
     /// The next offset to be read of a state partition.
     pub fn end(&self, partition: i32) -> i64 {
         let shards = self.read();
-        let place = usize::try_from(partition).ok();
-        place
-            .and_then(|place| shards.get(place))
+        let shard_index = usize::try_from(partition).ok();
+        shard_index
+            .and_then(|shard_index| shards.get(shard_index))
             .map_or(0, |followed| followed.end)
     }
 
-    fn value<T>(
-        &self,
-        place: impl FnOnce(i32) -> i32,
-        key: &StateKey,
-        pick: impl FnOnce(&StateValue) -> Option<T>,
-    ) -> Option<T> {
+    fn value(&self, shard_index: impl FnOnce(i32) -> i32, key: &StateKey) -> Option<StateValue> {
         let shards = self.read();
-        let index = place(i32::try_from(shards.len()).ok()?);
+        let index = shard_index(i32::try_from(shards.len()).ok()?);
         let followed = shards.get(usize::try_from(index).ok()?)?;
-        followed.shown().get(key).and_then(pick)
+        followed.shown().get(key).cloned()
+    }
+
+    fn of_partition(
+        &self,
+        key: &MirrorPartition,
+        kind: fn(MirrorPartition) -> StateKey,
+    ) -> Option<StateValue> {
+        let shard_index = |count| route::of_partition(&key.mirror, &key.partition, count);
+        self.value(shard_index, &kind(key.clone()))
     }
 
     /// The state of a partition.
     pub fn partition(&self, key: &MirrorPartition) -> Option<PartitionValue> {
-        self.value(
-            |count| route::of_partition(&key.mirror, &key.partition, count),
-            &StateKey::Partition(key.clone()),
-            |value| match value {
-                StateValue::Partition(value) => Some(value.clone()),
-                _ => None,
-            },
-        )
+        match self.of_partition(key, StateKey::Partition)? {
+            StateValue::Partition(value) => Some(value),
+            _ => None,
+        }
     }
 
     /// The offset at which a partition was last stopped.
     pub fn last_mirror(&self, key: &MirrorPartition) -> Option<LastMirrorEpochsValue> {
-        self.value(
-            |count| route::of_partition(&key.mirror, &key.partition, count),
-            &StateKey::LastMirrorEpochs(key.clone()),
-            |value| match value {
-                StateValue::LastMirrorEpochs(value) => Some(*value),
-                _ => None,
-            },
-        )
+        match self.of_partition(key, StateKey::LastMirrorEpochs)? {
+            StateValue::LastMirrorEpochs(value) => Some(value),
+            _ => None,
+        }
     }
 
     /// The last round of a partition.
     pub fn history(&self, key: &MirrorPartition) -> Option<History> {
-        self.value(
-            |count| route::of_partition(&key.mirror, &key.partition, count),
-            &StateKey::History(key.clone()),
-            |value| match value {
-                StateValue::History(value) => Some(*value),
-                _ => None,
-            },
-        )
+        match self.of_partition(key, StateKey::History)? {
+            StateValue::History(value) => Some(value),
+            _ => None,
+        }
     }
 
     /// The records that deleted mirrors have left of a topic, one for each state partition at most.
@@ -267,14 +249,10 @@ impl ReadModel {
             mirror: Arc::clone(mirror),
             topic: Arc::clone(topic),
         };
-        self.value(
-            |count| route::of_mirror(mirror, count),
-            &key,
-            |value| match value {
-                StateValue::Topic(value) => Some(value.clone()),
-                _ => None,
-            },
-        )
+        match self.value(|count| route::of_mirror(mirror, count), &key)? {
+            StateValue::Topic(value) => Some(value),
+            _ => None,
+        }
     }
 
     /// True if an operator deleted the mirror while this process ran, and no process has started it again.
@@ -290,26 +268,18 @@ impl ReadModel {
         let key = StateKey::Mirror {
             mirror: Arc::clone(mirror),
         };
-        self.value(
-            |count| route::of_mirror(mirror, count),
-            &key,
-            |value| match value {
-                StateValue::Mirror(value) => Some(value.clone()),
-                _ => None,
-            },
-        )
+        match self.value(|count| route::of_mirror(mirror, count), &key)? {
+            StateValue::Mirror(value) => Some(value),
+            _ => None,
+        }
     }
 
     /// The coordinator of a state partition.
-    pub fn coordinator(&self, place: i32) -> Option<CoordinatorValue> {
-        self.value(
-            |_| place,
-            &StateKey::Coordinator,
-            |value| match value {
-                StateValue::Coordinator(value) => Some(value.clone()),
-                _ => None,
-            },
-        )
+    pub fn coordinator(&self, shard_index: i32) -> Option<CoordinatorValue> {
+        match self.value(|_| shard_index, &StateKey::Coordinator)? {
+            StateValue::Coordinator(value) => Some(value),
+            _ => None,
+        }
     }
 
     /// All recorded mirrors.
@@ -323,21 +293,23 @@ impl ReadModel {
     }
 
     /// The state partitions with records of a mirror.
-    pub(super) fn places_of(&self, mirror: &Arc<str>) -> Vec<i32> {
+    pub(super) fn shards_of(&self, mirror: &Arc<str>) -> Vec<i32> {
         let shards = self.read();
         let with = shards.iter().enumerate().filter(|(_, followed)| {
             let mut keys = followed.shown().iter();
             keys.any(|(key, _)| key.mirror() == Some(mirror))
         });
-        with.filter_map(|(place, _)| i32::try_from(place).ok())
+        with.filter_map(|(shard_index, _)| i32::try_from(shard_index).ok())
             .collect()
     }
 
     /// All recorded topics of a mirror.
     pub fn topics(&self, of: &Arc<str>) -> BTreeMap<Arc<str>, TopicValue> {
         let shards = self.read();
-        let place = i32::try_from(shards.len()).map(|count| route::of_mirror(of, count));
-        let home = place.ok().and_then(|place| usize::try_from(place).ok());
+        let shard_index = i32::try_from(shards.len()).map(|count| route::of_mirror(of, count));
+        let home = shard_index
+            .ok()
+            .and_then(|shard_index| usize::try_from(shard_index).ok());
         let topics = home
             .and_then(|home| shards.get(home))
             .into_iter()
@@ -400,17 +372,13 @@ impl ReadModel {
         if self.topic(mirror, topic).is_some() {
             return None;
         }
-        let shards = self.read();
-        let mut left = shards
-            .iter()
-            .filter_map(|followed| followed.shown().stopped_topic(topic));
-        let is_it = |left: &&StoppedTopicValue| {
+        let is_it = |left: &StoppedTopicValue| {
             // An unknown id can be that of the topic: its records must not be deleted.
             let known = left.destination_topic_id;
             topic_id.is_none_or(|id| known.is_zero() || id == known)
         };
-        let found = left.find(is_it);
-        found.map(|left| Arc::clone(&left.mirror))
+        let found = self.stopped_topics(topic).into_iter().find(is_it);
+        found.map(|left| left.mirror)
     }
 
     /// True if the mirror has this source cluster and is not being deleted.
@@ -572,7 +540,7 @@ mod tests {
     }
 
     #[test]
-    fn what_has_not_been_read_and_how_much_is_known_can_be_told() {
+    fn the_model_reports_unread_partitions_and_its_size() {
         let model = ReadModel::default();
         assert_eq!(
             (model.unread(), model.keys(), model.is_loaded()),
@@ -640,7 +608,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_lost_topic_said_is_shown_until_its_successor_is_taken_over() {
+    fn states_of_a_lost_topic_are_shown_until_its_successor_is_taken_over() {
         let state = |state_epoch| StateRecord {
             key: StateKey::Mirror { mirror: "m".into() },
             value: Some(StateValue::Mirror(MirrorValue {

@@ -8,53 +8,51 @@ use futures::future::join_all;
 use tracing::debug;
 
 use super::handle::{Handle, PEER_TIMEOUT, ReadResponse, Unavailable, WriteResponse};
-use super::messages::{read_answers, read_request, write_answers, write_request, writer};
+use super::messages::{read_request, read_results, write_request, write_results, writer};
 use crate::domain::error_chain::chain;
 use crate::domain::shard::{Draft, PartitionWrite};
 use crate::domain::state_topic::route;
 use crate::domain::state_topic::values::MirrorPartition;
 use crate::domain::types::TopicPartition;
 use crate::kafka::connect::Address;
-use crate::kafka::peer::PeerError;
 use crate::metrics::StateWrite;
+use crate::wire::schema::Request;
 
 impl Handle {
-    /// Calls `act` for each partition at the coordinator of its state, with one request per coordinator. The answers keep the order.
+    /// Calls `act` for each partition at the coordinator of its state, with one request per coordinator. The responses keep the order.
     async fn each<A: Send + 'static, T: Clone + Send + 'static>(
         &self,
-        asked: Vec<(MirrorPartition, A)>,
+        requested: Vec<(MirrorPartition, A)>,
         act: impl Fn(&mut Draft<'_>, &MirrorPartition, &A) -> T + Clone + Send + 'static,
     ) -> Vec<Result<T, Unavailable>> {
         let count = self.model.partitions();
-        let mut by_place: BTreeMap<i32, Vec<(usize, MirrorPartition, A)>> = BTreeMap::new();
-        let mut answers: Vec<Result<T, Unavailable>> =
-            std::iter::repeat_n(Err(Unavailable::NoCoordinator), asked.len()).collect();
-        for (at, (key, what)) in asked.into_iter().enumerate() {
-            let place = route::of_partition(&key.mirror, &key.partition, count);
-            by_place.entry(place).or_default().push((at, key, what));
+        let mut by_shard: BTreeMap<i32, Vec<(usize, MirrorPartition, A)>> = BTreeMap::new();
+        let total = requested.len();
+        for (at, (key, what)) in requested.into_iter().enumerate() {
+            let shard_index = route::of_partition(&key.mirror, &key.partition, count);
+            by_shard
+                .entry(shard_index)
+                .or_default()
+                .push((at, key, what));
         }
-        let requests = by_place.into_iter().map(|(place, asked)| {
+        let requests = by_shard.into_iter().map(|(shard_index, requested)| {
             let act = act.clone();
             async move {
-                let order: Vec<usize> = asked.iter().map(|(at, _, _)| *at).collect();
+                let order: Vec<usize> = requested.iter().map(|(at, _, _)| *at).collect();
                 let all = move |draft: &mut Draft<'_>| {
-                    let each = asked.iter();
+                    let each = requested.iter();
                     each.map(|(_, key, what)| act(draft, key, what))
                         .collect::<Vec<T>>()
                 };
-                let answers: Vec<Result<T, Unavailable>> = match self.ask(|_| place, all).await {
-                    Ok(answers) => answers.into_iter().map(Ok).collect(),
-                    Err(unavailable) => order.iter().map(|_| Err(unavailable)).collect(),
-                };
-                order.into_iter().zip(answers).collect::<Vec<_>>()
+                let results: Vec<Result<T, Unavailable>> =
+                    match self.submit(|_| shard_index, all).await {
+                        Ok(results) => results.into_iter().map(Ok).collect(),
+                        Err(unavailable) => order.iter().map(|_| Err(unavailable)).collect(),
+                    };
+                order.into_iter().zip(results).collect::<Vec<_>>()
             }
         });
-        for (at, answer) in join_all(requests).await.into_iter().flatten() {
-            if let Some(place) = answers.get_mut(at) {
-                *place = answer;
-            }
-        }
-        answers
+        in_order(total, join_all(requests).await.into_iter().flatten())
     }
 
     /// Writes states of partitions that this process coordinates, each independently, and returns their state epochs.
@@ -73,19 +71,19 @@ impl Handle {
         writes: Vec<(MirrorPartition, PartitionWrite)>,
     ) -> Vec<WriteResponse> {
         let membership = self.membership.clone();
-        let answers = self.each(writes, move |draft, key, write| {
+        let results = self.each(writes, move |draft, key, write| {
             if generation.is_some_and(|theirs| theirs != membership.borrow().generation) {
                 return Err(Unavailable::OtherGeneration);
             }
             Ok(draft.write_partition(key, write))
         });
-        answers.await.into_iter().map(Result::flatten).collect()
+        results.await.into_iter().map(Result::flatten).collect()
     }
 
     /// Reads states, and offsets of the last stop, of partitions that this process coordinates.
     pub async fn read_here(&self, keys: Vec<MirrorPartition>) -> Vec<ReadResponse> {
-        let asked = keys.into_iter().map(|key| (key, ())).collect();
-        self.each(asked, |draft, key, ()| {
+        let requested = keys.into_iter().map(|key| (key, ())).collect();
+        self.each(requested, |draft, key, ()| {
             (draft.partition(key).cloned(), draft.last_mirror(key))
         })
         .await
@@ -108,128 +106,95 @@ impl Handle {
         writes: Vec<(MirrorPartition, PartitionWrite)>,
     ) -> Vec<WriteResponse> {
         let writer = writer(&self.incarnation, generation);
-        let split = self.split(writes, |(key, _)| key);
-        let from_peers = split.there.into_iter().map(|(address, wanted, writes)| {
-            let request = write_request(mirror, &writer, &writes);
-            let peers = Arc::clone(&self.peers);
-            async move {
-                let response = peers.call(&address, &request, PEER_TIMEOUT).await;
-                of_peer(&address, wanted, response.map(write_answers))
-            }
-        });
-        let here = self.write_here_as(generation, split.here);
-        let (here, there) = futures::join!(here, join_all(from_peers));
-        let answers = in_order(split.total, split.order, here, there);
-        for answer in &answers {
-            self.metrics.count_state_write(match answer {
+        let here = |writes| self.write_here_as(generation, writes);
+        let request = |writes: &[_]| write_request(mirror, &writer, writes);
+        let results = self
+            .dispatch(writes, |(key, _)| key, here, request, write_results)
+            .await;
+        for response in &results {
+            self.metrics.count_state_write(match response {
                 Ok(Ok(_)) => StateWrite::Written,
                 Ok(Err(_)) => StateWrite::Refused,
                 Err(_) => StateWrite::Unavailable,
             });
         }
-        answers
+        results
     }
 
     /// Reads states of a mirror's partitions from their coordinators.
     pub async fn read(&self, mirror: &Arc<str>, keys: Vec<MirrorPartition>) -> Vec<ReadResponse> {
-        let split = self.split(keys, |key| key);
-        let from_peers = split.there.into_iter().map(|(address, wanted, keys)| {
-            let request = read_request(mirror, &keys);
-            let peers = Arc::clone(&self.peers);
-            async move {
-                let response = peers.call(&address, &request, PEER_TIMEOUT).await;
-                of_peer(&address, wanted, response.map(read_answers))
-            }
-        });
-        let (here, there) = futures::join!(self.read_here(split.here), join_all(from_peers));
-        in_order(split.total, split.order, here, there)
+        let here = |keys| self.read_here(keys);
+        let request = |keys: &[_]| read_request(mirror, keys);
+        self.dispatch(keys, |key| key, here, request, read_results)
+            .await
     }
 
-    /// Groups requests by coordinator. Leaves out states without a known coordinator.
-    fn split<A>(&self, asked: Vec<A>, key: impl Fn(&A) -> &MirrorPartition) -> Split<A> {
-        let count = self.model.partitions();
-        let mut split = Split {
-            total: asked.len(),
-            order: Vec::new(),
-            here: Vec::new(),
-            there: Vec::new(),
-        };
-        let mut peers: BTreeMap<String, usize> = BTreeMap::new();
-        let seats = self.seats.borrow();
-        for (at, one) in asked.into_iter().enumerate() {
-            let partition = key(&one);
-            let place = route::of_partition(&partition.mirror, &partition.partition, count);
-            let name = partition.partition.clone();
-            if seats.contains_key(&place) {
-                split.order.push(at);
-                split.here.push(one);
-            } else if let Some(address) = self.elsewhere(place) {
-                let peer = *peers.entry(address.to_string()).or_insert_with(|| {
-                    split.there.push((address, Vec::new(), Vec::new()));
-                    split.there.len() - 1
+    /// Passes the items of this process to `here`, and sends one request to each other coordinator. The results keep the order.
+    async fn dispatch<A: Send, T: Clone + Send, R: Request, F>(
+        &self,
+        items: Vec<A>,
+        key: fn(&A) -> &MirrorPartition,
+        here: impl FnOnce(Vec<A>) -> F + Send,
+        request: impl Fn(&[A]) -> R + Send,
+        results: fn(R::Response) -> ByPartition<T>,
+    ) -> Vec<Result<T, Unavailable>>
+    where
+        F: Future<Output = Vec<Result<T, Unavailable>>> + Send,
+    {
+        let (total, count) = (items.len(), self.model.partitions());
+        let (mut order, mut local) = (Vec::new(), Vec::new());
+        let mut remote: BTreeMap<Address, (Positions, Vec<A>)> = BTreeMap::new();
+        for (at, item) in items.into_iter().enumerate() {
+            let MirrorPartition { mirror, partition } = key(&item);
+            let shard_index = route::of_partition(mirror, partition, count);
+            if self.shards.borrow().contains_key(&shard_index) {
+                order.push(at);
+                local.push(item);
+            } else if let Some(address) = self.elsewhere(shard_index) {
+                let (positions, items) = remote.entry(address).or_default();
+                positions.push((at, partition.clone()));
+                items.push(item);
+            }
+        }
+        let mut calls = Vec::new();
+        for (address, (positions, items)) in remote {
+            let request = request(&items);
+            calls.push(async move {
+                let response = self.peers.call(&address, &request, PEER_TIMEOUT).await;
+                let mut found = response.map(results).inspect_err(|error| {
+                    debug!(peer = %address, error = %chain(error), "the coordinator does not answer");
                 });
-                if let Some((_, wanted, asked)) = split.there.get_mut(peer) {
-                    wanted.push((at, name));
-                    asked.push(one);
-                }
-            }
+                let results = positions.into_iter().filter_map(|(at, partition)| match &mut found {
+                    Ok(found) => Some((at, found.remove(&partition)?)),
+                    // The coordinator may have done the request.
+                    Err(_) => Some((at, Err(Unavailable::Loading))),
+                });
+                results.collect::<Vec<_>>()
+            });
         }
-        split
+        let (local, remote) = futures::join!(here(local), join_all(calls));
+        let local = order.into_iter().zip(local);
+        in_order(total, local.chain(remote.into_iter().flatten()))
     }
 }
 
-/// Requests by coordinator.
-struct Split<A> {
-    total: usize,
-    /// The original position of each request in `here`.
-    order: Vec<usize>,
-    here: Vec<A>,
-    /// For each peer: its address, the original positions with partitions, and the requests.
-    there: Vec<(Address, Places, Vec<A>)>,
-}
+type ByPartition<T> = BTreeMap<TopicPartition, Result<T, Unavailable>>;
 
-/// The original position of each partition.
-type Places = Vec<(usize, TopicPartition)>;
+/// The position of each partition among the caller's items.
+type Positions = Vec<(usize, TopicPartition)>;
 
-/// The answers of a peer with their original positions. Leaves out partitions without an answer.
-fn of_peer<T>(
-    address: &Address,
-    wanted: Places,
-    answer: Result<BTreeMap<TopicPartition, Result<T, Unavailable>>, PeerError>,
-) -> Vec<(usize, Result<T, Unavailable>)> {
-    match answer {
-        Ok(mut found) => wanted
-            .into_iter()
-            .filter_map(|(at, partition)| Some((at, found.remove(&partition)?)))
-            .collect(),
-        Err(error) => {
-            debug!(peer = %address, error = %chain(&error), "the coordinator does not answer");
-            // The coordinator may have done the request.
-            let unknown = |(at, _)| (at, Err(Unavailable::Loading));
-            wanted.into_iter().map(unknown).collect()
-        }
-    }
-}
-
-/// All answers in the original order.
+/// Puts results at their positions. A position without a result has no known coordinator.
 fn in_order<T: Clone>(
     total: usize,
-    order: Vec<usize>,
-    here: Vec<Result<T, Unavailable>>,
-    there: Vec<Vec<(usize, Result<T, Unavailable>)>>,
+    found: impl Iterator<Item = (usize, Result<T, Unavailable>)>,
 ) -> Vec<Result<T, Unavailable>> {
-    let mut answers: Vec<Result<T, Unavailable>> =
-        std::iter::repeat_n(Err(Unavailable::NoCoordinator), total).collect();
-    let all = order
-        .into_iter()
-        .zip(here)
-        .chain(there.into_iter().flatten());
-    for (at, answer) in all {
-        if let Some(place) = answers.get_mut(at) {
-            *place = answer;
+    let mut results = vec![Err(Unavailable::NoCoordinator); total];
+    for (at, result) in found {
+        if let Some(slot) = results.get_mut(at) {
+            *slot = result;
         }
     }
-    answers
+    results
 }
 
 #[cfg(test)]
@@ -244,7 +209,7 @@ mod tests {
     use crate::wire::error_code::ErrorCode;
 
     #[tokio::test]
-    async fn a_write_that_nobody_can_take_is_counted_as_such() {
+    async fn a_write_without_a_coordinator_is_counted_as_unavailable() {
         let handle = Handle::of_reader(Vec::new());
         let metrics = handle.metrics.clone();
         let mirror: Arc<str> = "m".into();
@@ -253,9 +218,9 @@ mod tests {
             partition: TopicPartition::new("t", index),
         };
         let writes = [0, 1].map(|index| (key(index), PartitionWrite::default()));
-        let answers = handle.write(&mirror, writes.to_vec()).await;
-        assert_eq!(answers.len(), 2);
-        assert!(answers.iter().all(Result::is_err), "{answers:?}");
+        let results = handle.write(&mirror, writes.to_vec()).await;
+        assert_eq!(results.len(), 2);
+        assert!(results.iter().all(Result::is_err), "{results:?}");
         let text = metrics.text().unwrap();
         let counted = "truemirror_state_writes_total{outcome=\"unavailable\"} 2\n";
         assert!(text.contains(counted), "{text}");
@@ -281,7 +246,7 @@ mod tests {
             };
             let named = generation_of(&writer(&"0a1b".into(), generation));
             let written = handle.write_here_as(named, vec![(key.clone(), write)]);
-            let (mut answers, ()) = futures::join!(written, async {
+            let (mut results, ()) = futures::join!(written, async {
                 tokio::time::sleep(Duration::from_secs(1)).await;
                 if moves_on {
                     topic.rebalance();
@@ -291,7 +256,7 @@ mod tests {
                 true => ErrorCode::NONE,
                 false => ErrorCode::ILLEGAL_GENERATION,
             };
-            assert_eq!(write_result(0, answers.remove(0)).error_code, wanted);
+            assert_eq!(write_result(0, results.remove(0)).error_code, wanted);
             assert_eq!(handle.model().partition(&key).is_some(), is_written);
         }
     }

@@ -15,8 +15,8 @@ use crate::kafka::connect::ConnectError;
 use crate::kafka::connection::RequestError;
 use crate::wire::error_code::ErrorCode;
 
-/// Pause before the second look at a missing topic. A broker that has just started knows all topics by then.
-const LOOK_PAUSE: Duration = Duration::from_secs(1);
+/// Pause before the second check of a missing topic. A broker that has just started knows all topics by then.
+const CHECK_PAUSE: Duration = Duration::from_secs(1);
 
 /// The settings of the state topic.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -64,34 +64,23 @@ impl TopicIds {
     }
 }
 
-/// Returns when the topic is certainly gone: two metadata answers in a row, with a pause between them, must show it. So a starting
+/// Returns when the topic is certainly gone: two metadata responses in a row, with a pause between them, must show it. So a starting
 /// broker, an election or an unreachable cluster does not count.
 pub(super) async fn until_lost(cluster: &Cluster, name: &Arc<str>, ids: &TopicIds) {
-    let mut news = cluster.watch();
+    let is_lost = |found: Option<&TopicMetadata>| found.is_some_and(|topic| ids.lost_by(topic));
+    let mut leaders = cluster.watch();
     loop {
-        let known = Arc::clone(&news.borrow_and_update());
-        if !known
-            .topics
-            .get(name)
-            .is_some_and(|topic| ids.lost_by(topic))
-        {
-            if news.changed().await.is_err() {
-                return std::future::pending().await;
-            }
-            continue;
+        let suspected = leaders.wait_for(|known| is_lost(known.topics.get(name)));
+        if suspected.await.is_err() {
+            return std::future::pending().await;
         }
-        let look = async || {
-            let answer = cluster.refresh(Topics::Named(vec![Arc::clone(name)])).await;
-            answer.is_ok_and(|found| {
-                found
-                    .topics
-                    .get(name)
-                    .is_some_and(|topic| ids.lost_by(topic))
-            })
+        let check = async || {
+            let response = cluster.refresh(Topics::Named(vec![Arc::clone(name)])).await;
+            response.is_ok_and(|found| is_lost(found.topics.get(name)))
         };
-        let lost = look().await;
-        sleep(LOOK_PAUSE).await;
-        if lost && look().await {
+        let lost = check().await;
+        sleep(CHECK_PAUSE).await;
+        if lost && check().await {
             return;
         }
     }
@@ -150,7 +139,7 @@ pub enum StateTopicError {
 
 impl StateTopicError {
     /// True if only an operator can remove the cause.
-    pub(super) fn needs_a_person(&self) -> bool {
+    pub(super) fn needs_operator(&self) -> bool {
         matches!(self, Self::Partitions { .. } | Self::Config { .. })
     }
 }
@@ -230,7 +219,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_an_answer_that_says_so_means_that_the_topic_is_gone() {
+    fn only_an_explicit_response_means_that_the_topic_is_gone() {
         let (past, current, later) = (TopicId([1; 16]), TopicId([2; 16]), TopicId([3; 16]));
         let zero = TopicId::default();
         let mut ids = TopicIds::default();

@@ -10,7 +10,7 @@ use tracing::debug;
 
 use super::cluster::{Cluster, Lane};
 use super::connection::Connection;
-use super::offsets::{OffsetKind, describe_producers, list_offsets};
+use super::offsets::{OffsetKind, describe_producers, list_offset};
 use crate::domain::append::{
     AppendConfig, AppendFailure, AppendMachine, Comparison, Effect, EndRead, FillResponse,
     ProducerEntry, Response, Span,
@@ -28,14 +28,14 @@ use crate::wire::error_code::ErrorCode;
 use crate::wire::records::Record;
 use crate::wire::schema::RecordSlices;
 
-/// The longest wait for a leader before the next look.
+/// The longest wait for a leader before the next check.
 const LEADER_PAUSE: Duration = Duration::from_millis(200);
 
 /// Since Kafka 4.0 brokers refuse timestamps that are more than an hour ahead of their clocks. After each refusal the next of these hours is
 /// taken off the host's time. After the last, records have no timestamp: brokers always accept that, but soon forget the producer.
 const HOURS_BACK: [i64; 6] = [0, 1, 2, 4, 8, 16];
 
-/// Says what an answer to Produce means for the batch. A few codes refuse the batch. All other codes are transient, unknown ones
+/// Says what a response to Produce means for the batch. A few codes refuse the batch. All other codes are transient, unknown ones
 /// too, because to append again is safe and to skip a batch is not.
 pub fn classify(response: &PartitionProduceResponse) -> Response {
     match response.error_code {
@@ -159,7 +159,7 @@ impl LogAppender {
     }
 
     /// Runs the machine until the caller is needed. Waits while the partition has no leader. Cancel safe: an interrupted question
-    /// is asked again.
+    /// is requested again.
     pub async fn settle(&mut self) -> Standing {
         loop {
             let next = match &self.next {
@@ -251,20 +251,20 @@ impl LogAppender {
         for (offset, record) in (0..).zip(&mut records) {
             record.offset = offset;
         }
-        let answer = loop {
-            let answer = match encode_batch(&records, 0, &options) {
+        let response = loop {
+            let response = match encode_batch(&records, 0, &options) {
                 Ok(batch) => self.produce(batch).await,
                 Err(error) => return Appended::Impossible(error),
             };
             let may_step_back = is_stamped && self.refused_times < HOURS_BACK.len();
-            if !may_step_back || answer != Response::Refused(ErrorCode::INVALID_TIMESTAMP.0) {
-                break answer;
+            if !may_step_back || response != Response::Refused(ErrorCode::INVALID_TIMESTAMP.0) {
+                break response;
             }
             // The broker has not appended the batch, so its sequence is still the next one.
             self.refused_times = self.refused_times.saturating_add(1);
             self.stamp(&mut records);
         };
-        self.next = self.machine.answered(cursor, answer);
+        self.next = self.machine.answered(cursor, response);
         match &self.next {
             Effect::Acknowledged { .. } => Appended::Yes {
                 base_offset: cursor,
@@ -308,12 +308,12 @@ impl LogAppender {
                     .responses
                     .into_iter()
                     .flat_map(|topic| topic.partition_responses);
-                let answer = partitions.next();
-                let answer = answer.map_or(Response::Lost, |response| classify(&response));
-                if !matches!(answer, Response::Appended { .. }) {
+                let result = partitions.next();
+                let result = result.map_or(Response::Lost, |response| classify(&response));
+                if !matches!(result, Response::Appended { .. }) {
                     self.cluster.request_refresh();
                 }
-                answer
+                result
             }
             Err(error) => {
                 debug!(partition = %self.partition, error = %chain(&error), "append was not answered");
@@ -349,33 +349,18 @@ impl LogAppender {
 
     async fn read_end(&self) -> Option<EndRead> {
         let (leader_epoch, connection) = self.leader().await?;
-        let parts = [(self.partition.clone(), leader_epoch)];
-        // The log end is asked first, and both requests are queued at once. So the high watermark is not older than the log end.
-        let (end, mark) = futures::join!(
-            list_offsets(
-                &connection,
-                OffsetKind::LogEnd,
-                &parts,
-                self.request_timeout
-            ),
-            list_offsets(
-                &connection,
-                OffsetKind::HighWatermark,
-                &parts,
-                self.request_timeout
-            ),
-        );
-        let one = |answer: Result<super::offsets::PerPartition<_>, _>| {
-            let (_, found) = answer.ok()?.into_iter().next()?;
-            found.ok()
-        };
-        let found = one(end).zip(one(mark)).map(
-            |(end, mark): (super::offsets::ListedOffset, super::offsets::ListedOffset)| EndRead {
+        let part = (&self.partition, leader_epoch);
+        let read = |kind| list_offset(&connection, kind, part, self.request_timeout);
+        // The log end is requested first, and both requests are queued at once. So the high watermark is not older than the log end.
+        let found = match futures::join!(read(OffsetKind::LogEnd), read(OffsetKind::HighWatermark))
+        {
+            (Ok(Ok(log_end_offset)), Ok(Ok(high_watermark))) => Some(EndRead {
                 leader_epoch,
-                log_end_offset: end.offset,
-                high_watermark: mark.offset,
-            },
-        );
+                log_end_offset,
+                high_watermark,
+            }),
+            _ => None,
+        };
         if found.is_none() {
             self.cluster.request_refresh();
         }
@@ -385,8 +370,8 @@ impl LogAppender {
     async fn read_producer(&self) -> Option<Option<ProducerEntry>> {
         let (_, connection) = self.leader().await?;
         let parts = [self.partition.clone()];
-        let answer = describe_producers(&connection, &parts, self.request_timeout).await;
-        let producers = answer.ok()?.into_iter().next()?.1.ok()?;
+        let response = describe_producers(&connection, &parts, self.request_timeout).await;
+        let producers = response.ok()?.into_iter().next()?.1.ok()?;
         Some(entry_of(&producers, self.machine.producer_id()))
     }
 }

@@ -158,14 +158,14 @@ pub enum ClusterError {
         #[source]
         source: RequestError,
     },
-    /// A broker of another cluster answers at an address of this one. Its answer was not used.
+    /// A broker of another cluster answers at an address of this one. Its response was not used.
     #[error("{address} belongs to cluster {found}, but the {side} cluster is {expected}")]
     AnotherCluster {
         /// The role of the cluster.
         side: Side,
-        /// The cluster id of the first answer.
+        /// The cluster id of the first response.
         expected: Arc<str>,
-        /// The cluster id of this answer; "none" if it has none.
+        /// The cluster id of this response; "none" if it has none.
         found: Arc<str>,
         /// The address of the broker that answered.
         address: Arc<str>,
@@ -268,7 +268,7 @@ impl Cluster {
         self.inner.options.side
     }
 
-    /// The id that the cluster gave in its first answer.
+    /// The id that the cluster gave in its first response.
     pub fn cluster_id(&self) -> Option<Arc<str>> {
         self.inner.cluster_id.get().cloned()
     }
@@ -314,7 +314,7 @@ impl Cluster {
         any.map_err(|source| ClusterError::Connect { side, source })
     }
 
-    /// Asks a broker for metadata now, and passes the answer on to [`Cluster::watch`].
+    /// Asks a broker for metadata now, and passes the response on to [`Cluster::watch`].
     ///
     /// # Errors
     /// See [`ClusterError`].
@@ -444,12 +444,12 @@ impl Inner {
                 .any(Lane::Control)
                 .await
                 .map_err(|source| ClusterError::Connect { side, source })?;
-            let answer = connection
+            let response = connection
                 .call(&request, self.options.request_timeout)
                 .await;
-            match answer {
-                Ok(answer) => {
-                    let metadata = Metadata::from_response(answer);
+            match response {
+                Ok(response) => {
+                    let metadata = Metadata::from_response(response);
                     self.check_cluster_id(&metadata, &connection)?;
                     self.absorb(&metadata, everything);
                     return Ok(Arc::new(metadata));
@@ -478,36 +478,25 @@ impl Inner {
         metadata: &Metadata,
         connection: &Connection,
     ) -> Result<(), ClusterError> {
-        let Some(found) = &metadata.cluster_id else {
-            return match self.cluster_id.get() {
-                None => Ok(()),
-                Some(expected) => Err(self.another_cluster(expected, "none".into(), connection)),
-            };
-        };
-        let expected = self.cluster_id.get_or_init(|| {
-            info!(side = %self.options.side, cluster_id = %found, peer = connection.peer(), "first contact");
-            Arc::clone(found)
+        let found = metadata.cluster_id.as_ref();
+        let expected = found.map(|found| {
+            self.cluster_id.get_or_init(|| {
+                info!(side = %self.options.side, cluster_id = %found, peer = connection.peer(), "first contact");
+                Arc::clone(found)
+            })
         });
-        if expected == found {
+        let expected = expected.or_else(|| self.cluster_id.get());
+        let Some(expected) = expected.filter(|expected| Some(*expected) != found) else {
             return Ok(());
-        }
-        Err(self.another_cluster(expected, Arc::clone(found), connection))
-    }
-
-    fn another_cluster(
-        &self,
-        expected: &Arc<str>,
-        found: Arc<str>,
-        connection: &Connection,
-    ) -> ClusterError {
+        };
         // The connection leads to another cluster, so nothing more is sent on it.
         connection.close();
-        ClusterError::AnotherCluster {
+        Err(ClusterError::AnotherCluster {
             side: self.options.side,
             expected: Arc::clone(expected),
-            found,
+            found: found.map_or_else(|| "none".into(), Arc::clone),
             address: connection.peer().into(),
-        }
+        })
     }
 
     fn absorb(&self, metadata: &Metadata, everything: bool) {

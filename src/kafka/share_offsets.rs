@@ -13,7 +13,7 @@ use kafka_protocol::messages::{AlterShareGroupOffsetsRequest, DescribeShareGroup
 
 use super::committed::{Committed, GroupOffsets, passes};
 use super::connection::{Connection, RequestError};
-use crate::domain::types::TopicPartition;
+use crate::domain::types::{TopicPartition, by_topic};
 use crate::wire::api::admin::text;
 use crate::wire::error_code::ErrorCode;
 
@@ -33,13 +33,13 @@ pub async fn fetch_share_offsets(
     groups: &[Arc<str>],
     timeout: Duration,
 ) -> Result<Vec<(Arc<str>, GroupOffsets)>, RequestError> {
-    let asked = groups.iter().map(|group| {
-        let asked = DescribeShareGroupOffsetsRequestGroup::default().with_group_id(text(group));
-        asked.with_topics(None)
+    let requested = groups.iter().map(|group| {
+        let requested = DescribeShareGroupOffsetsRequestGroup::default().with_group_id(text(group));
+        requested.with_topics(None)
     });
-    let request = DescribeShareGroupOffsetsRequest::default().with_groups(asked.collect());
-    let answer = connection.call(&request, timeout).await?;
-    let groups = answer.groups.into_iter().map(|group| {
+    let request = DescribeShareGroupOffsetsRequest::default().with_groups(requested.collect());
+    let response = connection.call(&request, timeout).await?;
+    let groups = response.groups.into_iter().map(|group| {
         let offsets = match ErrorCode(group.error_code) {
             ErrorCode::NONE => offsets(group.topics),
             ErrorCode::GROUP_ID_NOT_FOUND => Ok(BTreeMap::new()),
@@ -64,10 +64,7 @@ fn offsets(topics: Vec<DescribeShareGroupOffsetsResponseTopic>) -> GroupOffsets 
         let partitions = topic.partitions.into_iter();
         let known = partitions.filter(|one| one.error_code == 0 && one.start_offset >= 0);
         known.map(move |one| {
-            let place = TopicPartition {
-                topic: Arc::clone(&name),
-                partition: one.partition_index,
-            };
+            let place = TopicPartition::of(&name, one.partition_index);
             let start = Committed {
                 offset: one.start_offset,
                 metadata: "".into(),
@@ -89,38 +86,29 @@ pub async fn alter_share_offsets(
     offsets: &BTreeMap<TopicPartition, Committed>,
     timeout: Duration,
 ) -> Result<Vec<(TopicPartition, ErrorCode)>, RequestError> {
-    let mut topics: Vec<AlterShareGroupOffsetsRequestTopic> = Vec::new();
-    for (name, start) in offsets {
+    let partitions = offsets.iter().map(|(name, start)| {
         let partition = AlterShareGroupOffsetsRequestPartition::default()
             .with_partition_index(name.partition)
             .with_start_offset(start.offset);
-        match topics.last_mut() {
-            Some(last) if last.topic_name.as_str() == &*name.topic => {
-                last.partitions.push(partition);
-            }
-            _ => topics.push(
-                AlterShareGroupOffsetsRequestTopic::default()
-                    .with_topic_name(text(&name.topic))
-                    .with_partitions(vec![partition]),
-            ),
-        }
-    }
+        (name, partition)
+    });
+    let topics = by_topic(partitions, |name, partitions| {
+        let topic = AlterShareGroupOffsetsRequestTopic::default().with_topic_name(text(&name));
+        topic.with_partitions(partitions)
+    });
     let request = AlterShareGroupOffsetsRequest::default().with_group_id(text(group));
-    let answer = connection
+    let response = connection
         .call(&request.with_topics(topics), timeout)
         .await?;
-    if let Err(code) = ErrorCode(answer.error_code).ok() {
+    if let Err(code) = ErrorCode(response.error_code).ok() {
         return Ok(offsets.keys().map(|name| (name.clone(), code)).collect());
     }
-    let answered = answer.responses.into_iter().flat_map(|topic| {
+    let results = response.responses.into_iter().flat_map(|topic| {
         let name: Arc<str> = topic.topic_name.as_str().into();
         topic.partitions.into_iter().map(move |partition| {
-            let place = TopicPartition {
-                topic: Arc::clone(&name),
-                partition: partition.partition_index,
-            };
+            let place = TopicPartition::of(&name, partition.partition_index);
             (place, ErrorCode(partition.error_code))
         })
     });
-    Ok(answered.collect())
+    Ok(results.collect())
 }

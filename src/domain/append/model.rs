@@ -3,7 +3,15 @@
 //!
 //! The model has the window of five batches for each producer, unknown and expired producers, epochs, control batches without sequence,
 //! transient refusals, elections that lose the tail above the high watermark, also unnoticed by the writer, lost connections, killed processes whose requests arrive
-//! late, two writers at once, and a foreign writer. Writers join and cut the source's batches as it comes.
+//! late, two writers at once, and a foreign writer. Writers join and cut the source's batches at random.
+//!
+//! No schedule has these combinations:
+//! - holes with several writers, or with requests that arrive late after an election: fillers have no sequence, so the broker cannot
+//!   refuse them;
+//! - holes with a foreign writer or a refused batch;
+//! - a foreign writer with several writers or a refused batch;
+//! - old records with late requests, several writers, a foreign writer or a refused batch;
+//! - a leader that is elected again with any other option than holes.
 
 #![cfg(test)]
 #![expect(clippy::as_conversions, reason = "test code over small numbers")]
@@ -70,7 +78,7 @@ enum Request {
         refused: bool,
         single: bool,
     },
-    /// Applied; the answer waits for the high watermark.
+    /// Applied; the response waits for the high watermark.
     Replicating {
         until: i64,
         answer: PendingResponse,
@@ -667,16 +675,16 @@ impl World {
         }
     }
 
-    fn deliver_answer(&mut self, writer: usize) {
+    fn deliver_response(&mut self, writer: usize) {
         let at = self.writers[writer].connection;
         let Some(response) = self.connections[at].responses.pop_front() else {
             return;
         };
         let effect = match response {
-            PendingResponse::Produce(first_offset, answer) => {
-                self.writers[writer].machine.answered(first_offset, answer)
+            PendingResponse::Produce(first_offset, result) => {
+                self.writers[writer].machine.answered(first_offset, result)
             }
-            PendingResponse::Fillers(answer) => self.writers[writer].machine.filled(answer),
+            PendingResponse::Fillers(result) => self.writers[writer].machine.filled(result),
         };
         self.take_effect(writer, effect);
     }
@@ -689,7 +697,7 @@ impl World {
             25..=49 => self.offer(writer),
             50..=64 => self.handle_request(connection),
             65..=79 => self.handle_request(self.writers[writer].connection),
-            80..=89 => self.deliver_answer(writer),
+            80..=89 => self.deliver_response(writer),
             90..=92 => self.replicate(),
             93 => {
                 // A partition that is paused or moves in the middle of a hole.

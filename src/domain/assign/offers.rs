@@ -127,10 +127,7 @@ pub(crate) fn assign_offered(
             let topics = mirror.topics.into_iter().flatten();
             for topic in topics.filter(|topic| topic.is_active == is_active) {
                 for (index, leader) in (0..).zip(&topic.leaders) {
-                    let partition = TopicPartition {
-                        topic: Arc::clone(&topic.name),
-                        partition: index,
-                    };
+                    let partition = TopicPartition::of(&topic.name, index);
                     allowed.insert(partition.clone(), mirror.members.clone());
                     work.insert(partition, *leader);
                 }
@@ -247,11 +244,11 @@ mod tests {
         let offers = offers.iter().map(|(id, one)| (Arc::from(*id), one.clone()));
         let offers: Offers = offers.collect();
         let found = assign_offered(members, &offers, &offers["a"], &[]).target;
-        let words = |share: Vec<TopicPartition>| {
+        let message = |share: Vec<TopicPartition>| {
             let names: Vec<String> = share.iter().map(ToString::to_string).collect();
             names.join(" ").replace(STATE_TOPIC, "state")
         };
-        found.into_values().map(words).collect()
+        found.into_values().map(message).collect()
     }
 
     #[test]
