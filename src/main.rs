@@ -6,20 +6,19 @@ use std::io::{self, IsTerminal, Write};
 use std::panic;
 use std::process::ExitCode;
 
-use clap::Parser;
 use tokio::runtime::Runtime;
 use tracing::error;
 use tracing_subscriber::EnvFilter;
 use truemirror::app;
-use truemirror::cli::drill::{self as drilling, DrillArgs, DrillError};
-use truemirror::cli::init::{self as beginning, InitArgs};
+use truemirror::cli::drill::{DrillArgs, DrillError};
+use truemirror::cli::init::InitArgs;
 use truemirror::cli::operate::{self, OperateError};
-use truemirror::cli::plan::{self as planning, PlanArgs};
-use truemirror::cli::reverse::{self as reversing, ReverseArgs, ReverseError};
-use truemirror::cli::strimzi::{self as handing, StrimziArgs, StrimziError};
-use truemirror::cli::user::{self as entering, UserArgs};
-use truemirror::cli::verify::{self as comparing, VerifyArgs};
-use truemirror::cli::{CheckArgs, Cli, Command, ConfigArgs, check as checking, exit};
+use truemirror::cli::plan::PlanArgs;
+use truemirror::cli::reverse::{ReverseArgs, ReverseError};
+use truemirror::cli::strimzi::{StrimziArgs, StrimziError};
+use truemirror::cli::user::UserArgs;
+use truemirror::cli::verify::VerifyArgs;
+use truemirror::cli::{self, CheckArgs, Command, ConfigArgs, exit};
 use truemirror::config::{Config, Log, LogFormat};
 use truemirror::domain::error_chain::chain;
 use truemirror::kafka::record_format::hide_records;
@@ -28,7 +27,8 @@ use truemirror::kafka::record_format::hide_records;
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> ExitCode {
-    let done = match Cli::parse().command {
+    let (command, flags) = cli::parse(std::env::args_os()).unwrap_or_else(|error| error.exit());
+    let done = match command {
         Command::Init(args) => init(&args),
         Command::Run(args) => run(&args),
         Command::Check(args) => check(&args),
@@ -39,11 +39,11 @@ fn main() -> ExitCode {
         Command::Strimzi(args) => strimzi(&args),
         Command::List(args) => operate(operate::list(&args)),
         Command::Describe(args) => operate(operate::describe(&args)),
-        Command::Start(args) => operate(operate::start(&args)),
+        Command::Start(args) => operate(operate::start_with(&args, flags)),
         Command::Pause(args) => operate(operate::pause(&args)),
-        Command::Resume(args) => operate(operate::resume(&args)),
+        Command::Resume(args) => operate(operate::resume_with(&args, flags)),
         Command::Stop(args) => operate(operate::stop(&args)),
-        Command::Recover(args) => operate(operate::recover(&args)),
+        Command::Recover(args) => operate(operate::recover_with(&args, flags)),
         Command::Delete(args) => operate(operate::delete(&args)),
         Command::User(args) => user(&args),
     };
@@ -67,13 +67,11 @@ fn run(args: &ConfigArgs) -> Result<u8, u8> {
 fn init(args: &InitArgs) -> Result<u8, u8> {
     start_logging(&errors_only()).map_err(failed)?;
     let runtime = runtime()?;
-    match runtime.block_on(beginning::init(args)) {
+    match runtime.block_on(cli::init::init(args)) {
         Ok(None) => Ok(exit::DONE),
         Ok(Some(config)) => report(&config, &runtime, false),
-        Err(reason) => {
-            let code = failed(&reason);
-            Err(if reason.is_usage() { exit::USAGE } else { code })
-        }
+        Err(reason) if reason.is_usage() => Err(fail(exit::USAGE, reason)),
+        Err(reason) => Err(failed(reason)),
     }
 }
 
@@ -84,7 +82,7 @@ fn check(args: &CheckArgs) -> Result<u8, u8> {
 
 /// Prints the findings of `check`.
 fn report(config: &Config, runtime: &Runtime, json: bool) -> Result<u8, u8> {
-    let report = runtime.block_on(checking::check(config));
+    let report = runtime.block_on(cli::check::check(config));
     let text = if json {
         serde_json::to_string_pretty(&report).unwrap_or_else(|error| error.to_string())
     } else {
@@ -95,11 +93,8 @@ fn report(config: &Config, runtime: &Runtime, json: bool) -> Result<u8, u8> {
 
 fn plan(args: &PlanArgs) -> Result<u8, u8> {
     let (config, runtime) = prepare(&args.config, Some("error"))?;
-    let planned = runtime.block_on(planning::plan(&config, args.mirror.as_deref()));
-    let plan = planned.map_err(|unknown| {
-        failed(unknown);
-        exit::USAGE
-    })?;
+    let planned = runtime.block_on(cli::plan::plan(&config, args.mirror.as_deref()));
+    let plan = planned.map_err(|unknown| fail(exit::USAGE, unknown))?;
     let text = if args.json {
         plan.json()
     } else {
@@ -110,20 +105,17 @@ fn plan(args: &PlanArgs) -> Result<u8, u8> {
 
 fn strimzi(args: &StrimziArgs) -> Result<u8, u8> {
     let (config, runtime) = prepare(&args.config, Some("error"))?;
-    let text = runtime.block_on(handing::strimzi(&config, args));
-    let text = text.map_err(|reason| {
-        failed(&reason);
-        match reason {
-            StrimziError::Mirror(_) => exit::USAGE,
-            StrimziError::Destination(_) => exit::FAILED,
-        }
+    let text = runtime.block_on(cli::strimzi::strimzi(&config, args));
+    let text = text.map_err(|reason| match reason {
+        StrimziError::Mirror(_) => fail(exit::USAGE, reason),
+        StrimziError::Destination(_) => failed(reason),
     })?;
     Ok(print(&text, false))
 }
 
 fn verify(args: &VerifyArgs) -> Result<u8, u8> {
     let (config, runtime) = prepare(&args.config, Some("warn"))?;
-    match runtime.block_on(comparing::run(&config, args)) {
+    match runtime.block_on(cli::verify::run(&config, args)) {
         Ok(true) => Ok(exit::DONE),
         Ok(false) => Ok(exit::FAILED),
         Err(reason) => Err(failed(chain(&reason))),
@@ -132,17 +124,14 @@ fn verify(args: &VerifyArgs) -> Result<u8, u8> {
 
 fn drill(args: &DrillArgs) -> Result<u8, u8> {
     let (_, runtime) = prepare(&args.config, Some("error"))?;
-    let drilled = drilling::drill(args, app::wall_clock_ms, async |config, file| {
+    let drilled = cli::drill::drill(args, app::wall_clock_ms, async |config, file| {
         let ended = app::run(config, &file).await;
         ended.map_err(|reason| chain(&reason).to_string())
     });
-    let report = runtime.block_on(drilled).map_err(|reason| {
-        failed(&reason);
-        match reason {
-            DrillError::Prepare(_) => exit::FAILED,
-            DrillError::Config(_) | DrillError::Address(_) => exit::BAD_CONFIG,
-            DrillError::Mirror(_) => exit::USAGE,
-        }
+    let report = runtime.block_on(drilled).map_err(|reason| match reason {
+        DrillError::Prepare(_) => failed(reason),
+        DrillError::Config(_) | DrillError::Address(_) => bad_config(reason),
+        DrillError::Mirror(_) => fail(exit::USAGE, reason),
     })?;
     let text = if args.json {
         report.json()
@@ -154,13 +143,9 @@ fn drill(args: &DrillArgs) -> Result<u8, u8> {
 
 /// `reverse` needs no cluster.
 fn reverse(args: &ReverseArgs) -> Result<u8, u8> {
-    let text = reversing::reverse(args).map_err(|reason| {
-        let code = match &reason {
-            ReverseError::Config(_) => exit::BAD_CONFIG,
-            ReverseError::Mirror(_) => exit::USAGE,
-        };
-        failed(reason);
-        code
+    let text = cli::reverse::reverse(args).map_err(|reason| match reason {
+        ReverseError::Config(_) => bad_config(reason),
+        ReverseError::Mirror(_) => fail(exit::USAGE, reason),
     })?;
     // An incomplete file must not look like a good one.
     let written = io::stdout().write_all(text.as_bytes());
@@ -170,7 +155,7 @@ fn reverse(args: &ReverseArgs) -> Result<u8, u8> {
 
 /// `user` needs neither a configuration nor logs.
 fn user(args: &UserArgs) -> Result<u8, u8> {
-    entering::user(args).map_err(failed)?;
+    cli::user::user(args).map_err(failed)?;
     Ok(exit::DONE)
 }
 
@@ -180,18 +165,10 @@ fn operate(command: impl Future<Output = Result<bool, OperateError>>) -> Result<
     match runtime()?.block_on(command) {
         Ok(true) => Ok(exit::DONE),
         Ok(false) => Err(exit::FAILED),
-        Err(reason) => {
-            let code = failed(&reason);
-            Err(if reason.is_usage() {
-                exit::USAGE
-            } else if reason.is_bad_config() {
-                exit::BAD_CONFIG
-            } else if reason.is_above_limit() {
-                exit::ABOVE_LIMIT
-            } else {
-                code
-            })
-        }
+        Err(reason) if reason.is_usage() => Err(fail(exit::USAGE, reason)),
+        Err(reason) if reason.is_bad_config() => Err(bad_config(reason)),
+        Err(reason) if reason.is_above_limit() => Err(fail(exit::ABOVE_LIMIT, reason)),
+        Err(reason) => Err(failed(reason)),
     }
 }
 
@@ -230,15 +207,18 @@ fn print(text: &str, failed: bool) -> u8 {
     if failed { exit::FAILED } else { exit::DONE }
 }
 
-/// Prints the reason. If standard error is closed, the exit code still has the result.
-fn failed(reason: impl Display) -> u8 {
+/// Prints the reason and returns `code`. If standard error is closed, the exit code still has the result.
+fn fail(code: u8, reason: impl Display) -> u8 {
     writeln!(io::stderr(), "{reason}").ok();
-    exit::FAILED
+    code
+}
+
+fn failed(reason: impl Display) -> u8 {
+    fail(exit::FAILED, reason)
 }
 
 fn bad_config(reason: impl Display) -> u8 {
-    failed(reason);
-    exit::BAD_CONFIG
+    fail(exit::BAD_CONFIG, reason)
 }
 
 fn start_logging(log: &Log) -> Result<(), String> {

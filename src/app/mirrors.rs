@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
+use futures::FutureExt;
 use futures::future::BoxFuture;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
@@ -372,7 +373,6 @@ impl Mirrors {
             read_only: Arc::clone(&read_only),
             takeover,
         };
-        // The sync jobs.
         let mut around: Vec<BoxFuture<'static, ()>> = Vec::new();
         let (filter, interval) = (&mirror.groups.filter, mirror.groups.interval);
         if let Some(last_rounds) = last_rounds {
@@ -448,15 +448,9 @@ async fn all(
 ) -> Result<(), AppError> {
     let mut tasks: JoinSet<Result<(), topics::TopicsError>> = JoinSet::new();
     tasks.spawn(preparing);
-    tasks.spawn(async move {
-        copying.await;
-        Ok(())
-    });
+    tasks.spawn(copying.map(Ok));
     for job in around {
-        tasks.spawn(async move {
-            job.await;
-            Ok(())
-        });
+        tasks.spawn(job.map(Ok));
     }
     let mut outcome = Ok(());
     while let Some(ended) = tasks.join_next().await {

@@ -39,7 +39,7 @@ use crate::metrics::Metrics;
 use crate::security::{FileFault, TlsServer, Told, Users};
 use crate::server::{self, Forecasts, ListenerOptions, ListenerSecurity, MirrorService};
 use crate::sync::topics::TopicsError;
-use crate::wire::mirror_rpc::{MirrorMember, RemovalQuery};
+use crate::wire::mirror_rpc::MirrorMember;
 
 /// Why the daemon could not start or did not end well.
 #[derive(Debug, thiserror::Error)]
@@ -155,11 +155,7 @@ pub async fn run(config: Config, path: &Path) -> Result<(), AppError> {
         metrics: metrics.clone(),
         configs,
     };
-    let reloading = reload.run(stop.clone());
-    parts.spawn(async move {
-        reloading.await;
-        Ok(())
-    });
+    parts.spawn(reload.run(stop.clone()).map(Ok));
     let sources = http::Sources {
         peers: view.peers(to_peers),
         refresh: view.refresh(&metrics),
@@ -169,11 +165,7 @@ pub async fn run(config: Config, path: &Path) -> Result<(), AppError> {
     };
     let access = http_access(&config.http, &sources.metrics)?;
     let http_stop = CancellationToken::new();
-    let http_stopped = http_stop.clone();
-    parts.spawn(async move {
-        http::serve(listener, sources, access, http_stopped).await;
-        Ok(())
-    });
+    parts.spawn(http::serve(listener, sources, access, http_stop.clone()).map(Ok));
     info!(
         version = env!("CARGO_PKG_VERSION"),
         mirrors = config.mirrors.len(),
@@ -264,18 +256,11 @@ impl Daemon {
             group: group.clone(),
             wanted,
         };
-        let sharing = sharing.run(stop.clone());
-        parts.spawn(async move {
-            sharing.await;
-            Ok(())
-        });
+        parts.spawn(sharing.run(stop.clone()).map(Ok));
         let views = mirrors.views();
         let (configs, reloaded) = mpsc::channel(1);
         parts.spawn(mirrors.run(reloaded));
-        let started_at_seconds = host::wall_clock()
-            .duration_since(UNIX_EPOCH)
-            .ok()
-            .map(|since| since.as_secs());
+        let started_at_seconds = u64::try_from(wall_clock_ms() / 1_000).ok();
         let view = View {
             mirrors: views.clone(),
             this: identity.clone(),
@@ -295,10 +280,7 @@ impl Daemon {
             security,
             stop.clone(),
         );
-        parts.spawn(async move {
-            listening.await;
-            Ok(())
-        });
+        parts.spawn(listening.map(Ok));
         let to_peers = house.to_peers;
         Ok(Self {
             parts,
@@ -323,10 +305,7 @@ async fn drain(
         let Some(ended) = parts.join_next().await else {
             return outcome;
         };
-        let ended = ended.map_err(AppError::Part).flatten();
-        if outcome.is_ok() {
-            outcome = ended;
-        }
+        outcome = outcome.and(ended.map_err(AppError::Part).flatten());
     }
 }
 
@@ -338,6 +317,15 @@ struct House<'a> {
     to_destination: &'a Secured,
     to_peers: Secured,
     stop: &'a CancellationToken,
+}
+
+impl House<'_> {
+    /// A new handle on the destination for a part that belongs to no mirror.
+    fn destination(&self) -> Result<Cluster, AppError> {
+        let (config, secured) = (self.config, self.to_destination);
+        let servers = &config.destination.bootstrap_servers;
+        cluster(config, "", Side::Destination, servers, secured)
+    }
 }
 
 /// TLS and login of connections. `whose` names them in logs and metrics.
@@ -412,26 +400,11 @@ fn service(
     status: http::StatusSource,
 ) -> MirrorService {
     let sources = Arc::new(MirrorViews(views.clone()));
-    let forecasts = {
-        let views = views.clone();
-        Forecasts::new(move |mirror| {
-            let views = views.borrow();
-            let view = views.iter().find(|view| *view.configured.name == *mirror)?;
-            let forecaster = view.forecaster.clone();
-            Some(async move { forecaster.forecast().await }.boxed())
-        })
-    };
-    let removals = {
-        let views = views.clone();
-        move |query: RemovalQuery| {
-            let views = views.borrow();
-            let view = views
-                .iter()
-                .find(|view| view.configured.name == query.mirror_name)?;
-            let previews = view.previews.clone();
-            Some(async move { previews.answer(&query).await }.boxed())
-        }
-    };
+    let forecasters = Arc::clone(&sources);
+    let forecasts = Forecasts::new(move |mirror| {
+        let forecaster = forecasters.of(mirror)?.forecaster;
+        Some(async move { forecaster.forecast().await }.boxed())
+    });
     let mirrors = move || {
         let views = views.borrow();
         views.iter().map(|view| view.configured.clone()).collect()
@@ -452,7 +425,6 @@ fn service(
         forecasts,
     )
     .with_sources(sources)
-    .with_removals(Arc::new(removals))
 }
 
 fn member(one: &Identity) -> MirrorMember {
@@ -514,14 +486,7 @@ fn start_member(
     work: watch::Receiver<Wanted>,
     parts: &mut JoinSet<Result<(), AppError>>,
 ) -> Result<GroupHandle, AppError> {
-    let House {
-        config,
-        to_destination,
-        stop,
-        ..
-    } = *house;
-    let servers = &config.destination.bootstrap_servers;
-    let cluster = cluster(config, "", Side::Destination, servers, to_destination)?;
+    let (config, cluster) = (house.config, house.destination()?);
     let options = GroupOptions {
         session_timeout: config.group.session_timeout,
         state_topic: StateTopicName(config.state.topic.as_str().into()),
@@ -532,7 +497,7 @@ fn start_member(
     let (state, mirrors) = (&config.state, config.mirrors.iter());
     let mirrors = mirrors.map(|mirror| mirror.name.as_str());
     group.set_offer(Offer::new(&state.topic, state.partitions, mirrors));
-    let stop = stop.clone();
+    let stop = house.stop.clone();
     parts.spawn(async move {
         let outcome = member.run(&stop).await;
         cluster.close().await;
@@ -549,15 +514,7 @@ fn start_coordinators(
     created_after: Vec<CancellationToken>,
     parts: &mut JoinSet<Result<(), AppError>>,
 ) -> Result<(Handle, Cluster), AppError> {
-    let House {
-        config,
-        metrics,
-        to_destination,
-        stop,
-        ..
-    } = *house;
-    let servers = &config.destination.bootstrap_servers;
-    let cluster = cluster(config, "", Side::Destination, servers, to_destination)?;
+    let (config, cluster) = (house.config, house.destination()?);
     let (coordinators, handle) = Coordinators::new(CoordinatorParts {
         cluster: cluster.clone(),
         topic: state_topic(config),
@@ -569,9 +526,9 @@ fn start_coordinators(
         request_timeout: config.destination.connection.request_timeout,
         to_peers: house.to_peers.clone(),
         wall_clock_ms,
-        metrics: metrics.clone(),
+        metrics: house.metrics.clone(),
     });
-    let stop = stop.clone();
+    let stop = house.stop.clone();
     let closed = cluster.clone();
     parts.spawn(async move {
         coordinators.run(stop).await;

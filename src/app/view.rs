@@ -35,7 +35,7 @@ use crate::sync::forecast::Forecaster;
 use crate::sync::jobs::Jobs;
 use crate::sync::listing::Lister;
 use crate::sync::removals::Previews;
-use crate::wire::mirror_rpc::DescribeClusterMirrorsRequest;
+use crate::wire::mirror_rpc::{DescribeClusterMirrorsRequest, MirrorRemovals, RemovalQuery};
 
 /// Time limit for the connection to another process, and for its answer. The status page waits meanwhile.
 const PEER_PATIENCE: Duration = Duration::from_secs(3);
@@ -70,7 +70,7 @@ impl MirrorView {
 pub(super) struct MirrorViews(pub(super) watch::Receiver<Arc<[MirrorView]>>);
 
 impl MirrorViews {
-    fn of(&self, mirror: &str) -> Option<MirrorView> {
+    pub(super) fn of(&self, mirror: &str) -> Option<MirrorView> {
         let views = self.0.borrow();
         let view = views.iter().find(|view| *view.configured.name == *mirror);
         view.cloned()
@@ -81,6 +81,11 @@ impl Sources for MirrorViews {
     fn list(&self, mirror: &str) -> Option<BoxFuture<'static, Listing>> {
         let lister = self.of(mirror)?.lister;
         Some(async move { lister.list().await }.boxed())
+    }
+
+    fn removals(&self, query: RemovalQuery) -> Option<BoxFuture<'static, MirrorRemovals>> {
+        let previews = self.of(&query.mirror_name)?.previews;
+        Some(async move { previews.answer(&query).await }.boxed())
     }
 
     fn copy_configs(&self, mirror: &str, topics: BTreeSet<Arc<str>>) -> BoxFuture<'static, ()> {
@@ -276,18 +281,12 @@ async fn describe(peers: Arc<Peers>, member: Identity) -> http::PeerAnswer {
 
 /// The destination counts as reachable if any mirror reaches it.
 fn destination_view(mirrors: &[MirrorView]) -> ContactView {
-    let mut views: Vec<ContactView> = mirrors
-        .iter()
-        .map(|mirror| mirror.destination_contact.view())
-        .collect();
-    views.sort_by_key(|view| {
-        (
-            !view.reachable,
-            view.since_last_answer.is_none(),
-            view.since_last_answer,
-        )
+    let views = mirrors.iter().map(|one| one.destination_contact.view());
+    let best = views.min_by_key(|view| {
+        let since = view.since_last_answer;
+        (!view.reachable, since.is_none(), since)
     });
-    views.into_iter().next().unwrap_or_default()
+    best.unwrap_or_default()
 }
 
 /// The leader of the group assigns no work, not even the state topic, before it knows the topics of all mirrors.

@@ -2,8 +2,7 @@
 
 use crate::config::{Config, Connection, Mirror, Security};
 use crate::domain::address::Address;
-use crate::kafka::cluster::{Cluster, ClusterOptions, Side};
-use crate::kafka::connect::BadAddress;
+use crate::kafka::cluster::{ClusterOptions, Side};
 use crate::kafka::dial::Secured;
 
 /// The configuration does not have the mirror.
@@ -56,15 +55,40 @@ pub(super) fn only<'c>(config: &'c Config, name: Option<&str>) -> Result<&'c Mir
     }
 }
 
-/// A cluster for a command.
-pub(super) fn cluster(
-    side: Side,
-    servers: &[Address],
-    security: &Security,
-    connection: &Connection,
-) -> Result<Cluster, BadAddress> {
-    let secured = Secured::for_command(security, &side.to_string(), connection.connect_timeout);
-    Cluster::new(ClusterOptions::configured(
-        side, servers, &secured, connection,
-    ))
+/// The settings with which a command connects to one cluster.
+#[derive(Clone, Copy)]
+pub(super) struct Endpoint<'c> {
+    pub(super) side: Side,
+    pub(super) servers: &'c [Address],
+    pub(super) security: &'c Security,
+    pub(super) connection: &'c Connection,
+}
+
+impl<'c> Endpoint<'c> {
+    pub(super) fn destination(config: &'c Config) -> Self {
+        Self {
+            side: Side::Destination,
+            servers: &config.destination.bootstrap_servers,
+            security: &config.destination.security,
+            connection: &config.destination.connection,
+        }
+    }
+
+    pub(super) fn source(config: &'c Config, mirror: &'c Mirror) -> Self {
+        Self {
+            side: Side::Source,
+            servers: &mirror.source.bootstrap_servers,
+            security: &mirror.source.security,
+            connection: &config.destination.connection,
+        }
+    }
+
+    pub(super) fn secured(self) -> Secured {
+        let timeout = self.connection.connect_timeout;
+        Secured::for_command(self.security, &self.side.to_string(), timeout)
+    }
+
+    pub(super) fn options(self) -> ClusterOptions {
+        ClusterOptions::configured(self.side, self.servers, &self.secured(), self.connection)
+    }
 }

@@ -1,10 +1,11 @@
-//! The command line: what can be said. Must not hold logic that the daemon needs.
+//! The commands and their arguments. Must not hold logic that the daemon needs.
 
 pub mod check;
 pub mod drill;
 pub mod init;
 pub mod mirrors;
 pub mod operate;
+mod output;
 pub mod plan;
 mod quoting;
 pub mod reverse;
@@ -17,9 +18,12 @@ pub mod typed;
 pub mod user;
 pub mod verify;
 
+use std::ffi::OsString;
 use std::path::PathBuf;
 
-use clap::{Args, Parser, Subcommand};
+use clap::{Args, CommandFactory, FromArgMatches, Parser, Subcommand};
+
+use self::operate::RemovalFlags;
 
 /// The exit codes of every command.
 pub mod exit {
@@ -48,6 +52,18 @@ pub struct Cli {
     /// The command to run.
     #[command(subcommand)]
     pub command: Command,
+}
+
+/// Parses a command line, with the flags that [`Cli`] accepts but does not store.
+///
+/// # Errors
+/// The line is wrong, or requests the help or the version.
+pub fn parse<T: Into<OsString> + Clone>(
+    line: impl IntoIterator<Item = T>,
+) -> Result<(Command, RemovalFlags), clap::Error> {
+    let matches = Cli::command().try_get_matches_from(line)?;
+    let flags = RemovalFlags::from_matches(&matches);
+    Ok((Cli::from_arg_matches(&matches)?.command, flags))
 }
 
 /// The commands.
@@ -120,7 +136,7 @@ pub enum Command {
     /// A stopped topic continues if the source has all of its records at the same offsets. Otherwise mirror.policy.on_divergence
     /// decides. With "fail" it becomes FAILED. With "recreate" or "truncate" truemirror removes records at the destination: the command
     /// shows them, and asks for confirmation at a terminal.
-    #[command(after_help = START_HELP)]
+    #[command(after_help = START_HELP, args = RemovalFlags::definitions())]
     Start(operate::StartArgs),
     /// Stop copying topics until you resume them
     ///
@@ -130,8 +146,8 @@ pub enum Command {
     /// Continue paused topics from their last copied offset
     ///
     /// If on_divergence will remove records, the command shows them, and asks for confirmation at a terminal.
-    #[command(after_help = RESUME_HELP)]
-    Resume(operate::GoOnArgs),
+    #[command(after_help = RESUME_HELP, args = RemovalFlags::definitions())]
+    Resume(operate::ChangeArgs),
     /// Fail over: make the copies ordinary, writable topics. One-way
     ///
     /// Copies the last records from the source, sets the topic configs back and makes the copies writable. It also works while the
@@ -147,8 +163,8 @@ pub enum Command {
     /// truemirror describe --failed shows it.
     ///
     /// If on_divergence will remove records, the command shows them, and asks for confirmation at a terminal.
-    #[command(after_help = RECOVER_HELP)]
-    Recover(operate::GoOnArgs),
+    #[command(after_help = RECOVER_HELP, args = RemovalFlags::definitions())]
+    Recover(operate::ChangeArgs),
     /// Forget a mirror whose topics are all stopped
     ///
     /// Removes the states of the mirror and deletes no topic. If the mirror is still in the configuration, it begins again after a
@@ -286,8 +302,6 @@ Each user has one table in the file. To change a password, remove the old table 
 
 #[cfg(test)]
 mod tests {
-    use clap::CommandFactory;
-
     use super::*;
 
     #[test]
@@ -318,6 +332,23 @@ mod tests {
             let parsed = Cli::try_parse_from(line.split(' '));
             assert_eq!(parsed.is_ok(), fine, "{line}: {parsed:?}");
         }
+    }
+
+    #[test]
+    fn only_commands_that_can_remove_records_have_the_removal_flags() {
+        let flags = |command: &str, flags: &str| {
+            let line = format!("truemirror {command} -m m --all {flags}");
+            let parsed = parse(line.split_whitespace()).ok();
+            parsed.map(|(_, flags)| (flags.yes, flags.json))
+        };
+        for command in ["start", "resume", "recover"] {
+            assert_eq!(flags(command, ""), Some((false, false)));
+            assert_eq!(flags(command, "-y"), Some((true, false)));
+            assert_eq!(flags(command, "--yes --json"), Some((true, true)));
+        }
+        assert_eq!(flags("pause", ""), Some((false, false)));
+        assert_eq!(flags("pause", "--yes"), None);
+        assert_eq!(flags("pause", "--json"), None);
     }
 
     #[test]

@@ -5,7 +5,7 @@ use toml::{Table, Value};
 
 use super::ConfigArgs;
 use super::mirrors::{NotOneMirror, only};
-use super::tables::{Marks, written};
+use super::tables::{Marks, mirror_table, written};
 use crate::config::{Config, ConfigErrors};
 
 /// Arguments of `reverse`.
@@ -83,12 +83,9 @@ pub fn reverse(args: &ReverseArgs) -> Result<String, ReverseError> {
 }
 
 fn reversed(tables: &Table, name: &str) -> String {
+    let mut mirror = mirror_table(tables, name);
     let mut tables = tables.clone();
-    let mirrors = tables.remove("mirror");
-    let mirrors = mirrors.as_ref().and_then(Value::as_array);
-    let named = |mirror: &&Table| mirror.get("name").and_then(Value::as_str) == Some(name);
-    let found = mirrors.into_iter().flatten().filter_map(Value::as_table);
-    let mut mirror = found.clone().find(named).cloned().unwrap_or_default();
+    tables.remove("mirror");
     let mut source = taken(&mut mirror, "source");
     let mut destination = taken(&mut tables, "destination");
     // The id and the controllers of a cluster belong to its own side.

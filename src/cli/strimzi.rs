@@ -7,13 +7,12 @@ use std::sync::Arc;
 use clap::Args;
 
 use super::ConfigArgs;
-use super::mirrors::{UnknownMirror, selected};
+use super::mirrors::{Endpoint, UnknownMirror, selected};
 use super::survey::{self, Reached, reach};
 use crate::config::{Config, Mirror};
 use crate::domain::error_chain::chain;
 use crate::domain::topics::desired::{Values, Wanted};
 use crate::kafka::admin::{describe_configs, topic_configs};
-use crate::kafka::cluster::Side;
 
 /// Topics of one DescribeConfigs.
 const DESCRIBED_AT_ONCE: usize = 100;
@@ -49,9 +48,7 @@ pub enum StrimziError {
 /// See [`StrimziError`].
 pub async fn strimzi(config: &Config, args: &StrimziArgs) -> Result<String, StrimziError> {
     let mirrors = selected(config, args.mirror.as_deref())?;
-    let here = &config.destination;
-    let (servers, security) = (&here.bootstrap_servers, &here.security);
-    let destination = reach(Side::Destination, servers, security, &here.connection).await;
+    let destination = reach(Endpoint::destination(config)).await;
     let destination = destination.map_err(|obstacle| StrimziError::Destination(obstacle.found))?;
     let topics = stopped_configs(config, &mirrors, &destination).await;
     destination.cluster.close().await;

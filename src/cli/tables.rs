@@ -11,6 +11,14 @@ pub(super) struct Marks<'m> {
     pub(super) fill_in: &'m [(&'m str, &'m str, &'m str)],
 }
 
+/// A copy of the `[[mirror]]` table with this name; empty if there is none.
+pub(super) fn mirror_table(tables: &Table, name: &str) -> Table {
+    let mirrors = tables.get("mirror").and_then(Value::as_array);
+    let mut mirrors = mirrors.into_iter().flatten().filter_map(Value::as_table);
+    let found = mirrors.find(|mirror| mirror.get("name").and_then(Value::as_str) == Some(name));
+    found.cloned().unwrap_or_default()
+}
+
 /// The text of a configuration with one mirror. `[destination]` comes first.
 pub(super) fn written(tables: &Table, mirror: &Table, marks: &Marks<'_>) -> String {
     let mut out = String::new();

@@ -48,6 +48,17 @@ impl Tools {
         command
     }
 
+    /// The command that grants operations on several resources. `kind` is `--topic` or `--group`.
+    pub(super) fn grant_each(
+        &self,
+        operations: &[&str],
+        kind: &str,
+        names: &[impl AsRef<str>],
+    ) -> String {
+        let resources = names.iter().flat_map(|name| [kind, name.as_ref()]);
+        self.grant(operations, &resources.collect::<Vec<_>>())
+    }
+
     /// The command that removes the ACL of `read_only = "acl"` from a topic.
     pub(super) fn allow_writes(&self, topic: &str) -> String {
         let command = self.command("kafka-acls.sh");

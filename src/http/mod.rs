@@ -221,11 +221,8 @@ async fn serve_connection(
     let service = service_fn(move |request: Request<Incoming>| {
         let endpoint = Arc::clone(&endpoint);
         async move {
-            Ok::<_, Infallible>(
-                endpoint
-                    .answer(request.method(), request.uri().path(), request.headers())
-                    .await,
-            )
+            let (method, path) = (request.method(), request.uri().path());
+            Ok::<_, Infallible>(endpoint.answer(method, path, request.headers()).await)
         }
     });
     let connection = http1::Builder::new()
@@ -235,18 +232,15 @@ async fn serve_connection(
         .serve_connection(TokioIo::new(stream), service);
     let mut connection = std::pin::pin!(connection);
     let ended = tokio::select! {
-        ended = connection.as_mut() => Ok(ended),
-        () = stop.cancelled() => Err(()),
-        () = sleep(MAX_AGE) => Err(()),
+        ended = connection.as_mut() => Some(ended),
+        () = stop.cancelled() => None,
+        () = sleep(MAX_AGE) => None,
     };
     let ended = match ended {
-        Ok(ended) => ended,
-        Err(()) => {
+        Some(ended) => ended,
+        None => {
             connection.as_mut().graceful_shutdown();
-            match timeout(DRAIN, connection).await {
-                Ok(ended) => ended,
-                Err(_) => return,
-            }
+            timeout(DRAIN, connection).await.unwrap_or(Ok(()))
         }
     };
     if let Err(error) = ended {
@@ -396,21 +390,12 @@ fn readyz(readiness: &Readiness) -> Response<Full<Bytes>> {
     if readiness.missing.is_empty() {
         return text(StatusCode::OK, "ok\n");
     }
-    let mut body = String::from("not ready\n");
-    for missing in &readiness.missing {
-        body.push_str("- ");
-        body.push_str(missing);
-        body.push('\n');
-    }
-    respond(
-        StatusCode::SERVICE_UNAVAILABLE,
-        PLAIN_TEXT,
-        Bytes::from(body),
-    )
+    let body = format!("not ready\n- {}\n", readiness.missing.join("\n- "));
+    text(StatusCode::SERVICE_UNAVAILABLE, body)
 }
 
-fn text(status: StatusCode, body: &'static str) -> Response<Full<Bytes>> {
-    respond(status, PLAIN_TEXT, Bytes::from_static(body.as_bytes()))
+fn text(status: StatusCode, body: impl Into<Bytes>) -> Response<Full<Bytes>> {
+    respond(status, PLAIN_TEXT, body.into())
 }
 
 fn respond(status: StatusCode, content_type: &'static str, body: Bytes) -> Response<Full<Bytes>> {

@@ -4,7 +4,6 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use clap::Parser;
 use serde_json::Value;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -15,7 +14,7 @@ use super::chance::{below, chance, one_of};
 use super::kafka::Kafka;
 use crate::app::Daemon;
 use crate::cli::operate::{self, OperateError};
-use crate::cli::{Cli, Command, plan};
+use crate::cli::{self, Command, plan};
 use crate::config::Config;
 use crate::host::simulated::Output;
 use crate::metrics::Metrics;
@@ -200,12 +199,13 @@ impl Deployment {
             self.name
         );
         async move {
-            let result = match Cli::parse_from(line.split(' ')).command {
+            let (command, flags) = cli::parse(line.split(' ')).unwrap();
+            let result = match command {
                 Command::Describe(args) => Box::pin(operate::describe(&args)).await,
-                Command::Start(args) => Box::pin(operate::start(&args)).await,
+                Command::Start(args) => Box::pin(operate::start_with(&args, flags)).await,
                 Command::Pause(args) => Box::pin(operate::pause(&args)).await,
                 Command::Stop(args) => Box::pin(operate::stop(&args)).await,
-                Command::Recover(args) => Box::pin(operate::recover(&args)).await,
+                Command::Recover(args) => Box::pin(operate::recover_with(&args, flags)).await,
                 Command::Delete(args) => Box::pin(operate::delete(&args)).await,
                 other => panic!("the operator does not know {other:?}"),
             };

@@ -51,11 +51,6 @@ pub(super) fn sum_up<A: TopicAnswer>(outcome: Result<Vec<MirrorTopicResult>, Fai
     }
 }
 
-fn names(topics: &[MirrorTopicName]) -> Vec<Arc<str>> {
-    let names = topics.iter().map(|topic| Arc::clone(&topic.topic_name));
-    names.collect()
-}
-
 /// The validation offset of a request that another sidecar has forwarded without a check of its own.
 const PASSED_ON: i64 = i64::MAX;
 
@@ -123,11 +118,7 @@ impl MirrorService {
             return None;
         }
         let passed_on = request.validated_at(PASSED_ON);
-        let answer = self
-            .inner
-            .states
-            .forward(request.mirror(), &passed_on)
-            .await?;
+        let answer = self.states.forward(request.mirror(), &passed_on).await?;
         Some(answer.unwrap_or_else(|reason| {
             let (code, words) = unavailable(reason);
             R::Response::refused(code, words)
@@ -136,7 +127,7 @@ impl MirrorService {
 
     /// Checks that the configuration or the state topic has this mirror.
     pub(super) fn known(&self, mirror: &Arc<str>) -> Result<(), Failure> {
-        let model = self.inner.states.model();
+        let model = self.states.model();
         if !model.is_loaded() {
             return Err(unavailable(Unavailable::Loading));
         }
@@ -159,7 +150,6 @@ impl MirrorService {
         let seen = seen_offset(request);
         let dry_run = request.dry_run();
         let answers = self
-            .inner
             .states
             .change_topics(mirror, topics.clone(), change, seen, dry_run)
             .await
@@ -184,16 +174,18 @@ impl MirrorService {
     where
         R::Response: TopicAnswer,
     {
-        match self.elsewhere(request).await {
-            Some(answer) => answer,
-            None => sum_up(self.change(request, names(topics), change).await),
+        if let Some(answer) = self.elsewhere(request).await {
+            return answer;
         }
+        let names = topics.iter().map(|topic| Arc::clone(&topic.topic_name));
+        let names: Vec<_> = names.collect();
+        sum_up(self.change(request, names, change).await)
     }
 
     /// Stopped topics that the mirror selects, but leaves to their clients until a `start`. The mirror has no record of them.
     fn left_to_clients(&self, mirror: &Arc<str>) -> Vec<Arc<str>> {
-        let model = self.inner.states.model();
-        let status = (self.inner.status)();
+        let model = self.states.model();
+        let status = (self.status)();
         let shown = status.mirrors.iter().filter(|one| *one.name == **mirror);
         let refused = shown.flat_map(|one| &one.topic_errors);
         let refused = refused.map(|error| Arc::clone(&error.topic));
@@ -209,27 +201,9 @@ impl MirrorService {
     }
 
     /// True if another mirror, or a deleted one, has stopped the topic, and this mirror has not begun with it.
-    fn is_given_up(&self, mirror: &Arc<str>, topic: &Arc<str>) -> bool {
-        let model = self.inner.states.model();
+    pub(super) fn is_given_up(&self, mirror: &Arc<str>, topic: &Arc<str>) -> bool {
+        let model = self.states.model();
         model.stopped_by(mirror, topic).is_some() || model.left_by(mirror, topic, None).is_some()
-    }
-
-    /// The named topics, and the topics that match a pattern: those of the state topic, and `more`.
-    fn matching(
-        &self,
-        mirror: &Arc<str>,
-        names: Vec<Arc<str>>,
-        patterns: &[Arc<str>],
-        more: Vec<Arc<str>>,
-    ) -> Result<Vec<Arc<str>>, Failure> {
-        let mut all: BTreeSet<Arc<str>> = names.into_iter().collect();
-        let matcher = matcher(patterns)?;
-        if !patterns.is_empty() {
-            let known = self.inner.states.model().topics(mirror);
-            let known = known.into_keys().chain(more);
-            all.extend(known.filter(|name| matcher.matches(name)));
-        }
-        Ok(all.into_iter().collect())
     }
 
     pub(super) async fn start(
@@ -244,13 +218,12 @@ impl MirrorService {
                 "topics are excluded in the configuration file: mirror.topics.exclude",
             ));
         }
-        let names = request
-            .topics
-            .iter()
-            .map(|topic| Arc::clone(&topic.topic_name));
-        let left = self.left_to_clients(&mirror);
-        let topics = self.matching(&mirror, names.collect(), &request.include_patterns, left)?;
-        let remembered = self.inner.states.model().mirror(&mirror);
+        let patterns = matcher(&request.include_patterns)?;
+        let known = self.states.model().topics(&mirror).into_keys();
+        let known = known.chain(self.left_to_clients(&mirror));
+        let mut topics: BTreeSet<Arc<str>> = known.filter(|name| patterns.matches(name)).collect();
+        topics.extend(request.topics.iter().map(|one| Arc::clone(&one.topic_name)));
+        let remembered = self.states.model().mirror(&mirror);
         if topics.is_empty() && remembered.is_none_or(|mirror| mirror.deleting) {
             return Err(refused(&Refusal::NotBegun));
         }
@@ -294,7 +267,7 @@ impl MirrorService {
             };
             given_up.retain(|topic| starts(topic) && !request.dry_run());
             for topic in given_up {
-                let states = &self.inner.states;
+                let states = &self.states;
                 states
                     .begin_topic(Arc::clone(&mirror), topic)
                     .await
@@ -307,7 +280,7 @@ impl MirrorService {
     }
 
     fn mirrored_by_another(&self, mirror: &Arc<str>, topic: &Arc<str>) -> Option<Arc<str>> {
-        let model = self.inner.states.model();
+        let model = self.states.model();
         let others = model.mirrors().into_keys().filter(|other| other != mirror);
         others.into_iter().find(|other| {
             let remembered = model.topic(other, topic);
@@ -321,7 +294,7 @@ impl MirrorService {
     ) -> Result<Vec<MirrorTopicResult>, Failure> {
         let mirror = request.mirror_name;
         self.known(&mirror)?;
-        let model = self.inner.states.model();
+        let model = self.states.model();
         let mut failed: Vec<(MirrorPartition, PartitionValue)> = model
             .partitions_of(&mirror)
             .into_iter()
@@ -359,7 +332,7 @@ impl MirrorService {
         mirror: &Arc<str>,
         mut failed: Vec<(MirrorPartition, PartitionValue)>,
     ) -> Vec<(Arc<str>, Failure)> {
-        let (states, mut failures) = (&self.inner.states, Vec::new());
+        let (states, mut failures) = (&self.states, Vec::new());
         for may_repeat in [true, true, false] {
             let writes = failed
                 .iter()

@@ -66,20 +66,13 @@ impl<S: Service> Connection<S> {
                 outcome = timeout(limit, log_in(login, &mut frames, &mut write)) => outcome,
                 () = self.stop.cancelled() => return,
             };
-            let rejection = match outcome {
-                Ok(Ok(access)) => {
-                    debug!(peer = %self.peer, user = access.name(), "logged in");
-                    self.dispatch.access = access;
-                    None
-                }
-                Ok(Err(ReadEnd::Gone(_))) => return,
-                Ok(Err(ReadEnd::Rejected(rejection))) => Some(rejection),
-                Err(_) => Some(Rejection::SlowLogin { after: limit }),
+            let too_slow = Rejection::SlowLogin { after: limit };
+            self.dispatch.access = match outcome.unwrap_or_else(|_| Err(too_slow.into())) {
+                Ok(access) => access,
+                Err(ReadEnd::Gone(_)) => return,
+                Err(ReadEnd::Rejected(error)) => return self.complaints.reject(self.peer, &error),
             };
-            if let Some(rejection) = rejection {
-                self.complaints.reject(self.peer, &rejection);
-                return;
-            }
+            debug!(peer = %self.peer, user = self.dispatch.access.name(), "logged in");
         }
         frames.allow(self.options.request_max_bytes);
         let mut exchange = Exchange {

@@ -19,12 +19,13 @@ use crate::wire::error_code::ErrorCode;
 use crate::wire::mirror_rpc::{
     DeleteClusterMirrorRequest, DeleteClusterMirrorResponse, DescribeClusterMirrorsRequest,
     DescribeClusterMirrorsResponse, LastMirrorEpochPartition, LastMirrorEpochResult,
-    ListClusterMirrorsRequest, ListClusterMirrorsResponse, ListedMirror, PauseMirrorTopicsRequest,
-    PauseMirrorTopicsResponse, ReadMirrorStatesRequest, ReadMirrorStatesResponse,
-    ReadMirrorStatesTopicResult, RecoverMirrorTopicsRequest, RecoverMirrorTopicsResponse,
-    ResumeMirrorTopicsRequest, ResumeMirrorTopicsResponse, StartMirrorTopicsRequest,
-    StartMirrorTopicsResponse, StopMirrorTopicsRequest, StopMirrorTopicsResponse,
-    WriteMirrorStatesRequest, WriteMirrorStatesResponse, WriteMirrorStatesTopicResult,
+    ListClusterMirrorsRequest, ListClusterMirrorsResponse, ListedMirror, MirrorAnswer,
+    PauseMirrorTopicsRequest, PauseMirrorTopicsResponse, ReadMirrorStatesRequest,
+    ReadMirrorStatesResponse, ReadMirrorStatesTopicResult, RecoverMirrorTopicsRequest,
+    RecoverMirrorTopicsResponse, ResumeMirrorTopicsRequest, ResumeMirrorTopicsResponse,
+    StartMirrorTopicsRequest, StartMirrorTopicsResponse, StopMirrorTopicsRequest,
+    StopMirrorTopicsResponse, WriteMirrorStatesRequest, WriteMirrorStatesResponse,
+    WriteMirrorStatesTopicResult,
 };
 
 /// True if a record may contain these names, and a partition may have this index.
@@ -85,36 +86,27 @@ impl Service for MirrorService {
             return answer;
         }
         let mirror = request.mirror_name;
-        let outcome = match self.inner.states.model().mirror(&mirror) {
-            None if self.inner.states.model().is_loaded() => Err(refused(&Refusal::UnknownMirror)),
+        let model = self.states.model();
+        let outcome = match model.mirror(&mirror) {
+            None if model.is_loaded() => Err(refused(&Refusal::UnknownMirror)),
             None => Err(unavailable(Unavailable::Loading)),
-            Some(_) => match self
-                .inner
-                .states
-                .delete_mirror(mirror, request.dry_run)
-                .await
-            {
-                Ok(Ok(())) => Ok(()),
-                Ok(Err(refusal)) => Err(refused(&refusal)),
+            Some(_) => match self.states.delete_mirror(mirror, request.dry_run).await {
+                Ok(outcome) => outcome.map_err(|refusal| refused(&refusal)),
                 Err(reason) => Err(unavailable(reason)),
             },
         };
         let (error_code, error_message) = outcome.err().unwrap_or((ErrorCode::NONE, None));
-        DeleteClusterMirrorResponse {
-            error_code,
-            error_message,
-            ..DeleteClusterMirrorResponse::default()
-        }
+        DeleteClusterMirrorResponse::refused(error_code, error_message)
     }
 
     async fn list_cluster_mirrors(
         &self,
         request: ListClusterMirrorsRequest,
     ) -> ListClusterMirrorsResponse {
-        let model = self.inner.states.model();
+        let model = self.states.model();
         let remembered = model.mirrors();
         let mut names: BTreeSet<Arc<str>> = remembered.keys().cloned().collect();
-        let configured = (self.inner.mirrors)().into_iter().map(|mirror| mirror.name);
+        let configured = (self.mirrors)().into_iter().map(|mirror| mirror.name);
         // The configuration of a process can still have a mirror that was deleted.
         names.extend(configured.filter(|name| !model.is_deleted(name)));
         let mirrors = names.into_iter().map(|name| {
@@ -154,7 +146,7 @@ impl Service for MirrorService {
         &self,
         request: DescribeClusterMirrorsRequest,
     ) -> DescribeClusterMirrorsResponse {
-        let model = self.inner.states.model();
+        let model = self.states.model();
         let mut lookups = Vec::new();
         if let Some(cluster_id) = &request.cluster_id {
             let mirrors = model.mirrors();
@@ -192,17 +184,24 @@ impl Service for MirrorService {
         let forecasts = match request.forecast {
             true => {
                 let names = mirrors.iter().map(|mirror| &mirror.mirror_name);
-                self.inner.forecasts.of(names).await
+                self.forecasts.of(names).await
             }
             false => Vec::new(),
         };
+        // One preview at a time, because a preview reads both logs.
+        let mut removals = Vec::new();
+        for query in request.removal_queries {
+            if let Some(preview) = self.sources.as_ref().and_then(|all| all.removals(query)) {
+                removals.push(preview.await);
+            }
+        }
         DescribeClusterMirrorsResponse {
             mirrors,
             forecasts,
-            removals: self.removals(&request.removal_queries).await,
+            removals,
             lookup_results: lookups,
-            members: (self.inner.members)(),
-            answering: Some(Arc::clone(&self.inner.sidecar)),
+            members: (self.members)(),
+            answering: Some(Arc::clone(&self.sidecar)),
             ..DescribeClusterMirrorsResponse::default()
         }
     }
@@ -221,17 +220,13 @@ impl Service for MirrorService {
                 .map(|partition| partition.partition_index)
                 .collect();
             if !indexes.iter().all(|index| is_sound(&mirror, &name, *index)) {
-                return ReadMirrorStatesResponse {
-                    error_code: ErrorCode::INVALID_REQUEST,
-                    error_message: Some(UNSOUND.into()),
-                    ..ReadMirrorStatesResponse::default()
-                };
+                return malformed();
             }
             let keys = indexes
                 .iter()
                 .map(|index| MirrorPartition::new(&mirror, &name, *index))
                 .collect();
-            let answers = self.inner.states.read_here(keys).await;
+            let answers = self.states.read_here(keys).await;
             topics.push(ReadMirrorStatesTopicResult {
                 name,
                 partitions: indexes
@@ -266,13 +261,9 @@ impl Service for MirrorService {
                 })
                 .collect();
             let Some(writes) = writes else {
-                return WriteMirrorStatesResponse {
-                    error_code: ErrorCode::INVALID_REQUEST,
-                    error_message: Some(UNSOUND.into()),
-                    ..WriteMirrorStatesResponse::default()
-                };
+                return malformed();
             };
-            let answers = self.inner.states.write_here_as(generation, writes).await;
+            let answers = self.states.write_here_as(generation, writes).await;
             topics.push(WriteMirrorStatesTopicResult {
                 partitions: topic
                     .partitions
@@ -290,8 +281,11 @@ impl Service for MirrorService {
     }
 }
 
-/// Why a malformed request is refused.
-const UNSOUND: &str = "names must have 1 to 249 characters, partitions must not be negative, and states must be known";
+/// The response to a malformed request.
+fn malformed<R: MirrorAnswer>() -> R {
+    let message = "names must have 1 to 249 characters, partitions must not be negative, and states must be known";
+    R::refused(ErrorCode::INVALID_REQUEST, Some(message.into()))
+}
 
 #[cfg(test)]
 mod tests {

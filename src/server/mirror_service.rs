@@ -20,6 +20,9 @@ pub(crate) trait Sources: Send + Sync {
 
     /// Copies the configs of these topics a last time, within seconds.
     fn copy_configs(&self, mirror: &str, topics: BTreeSet<Arc<str>>) -> BoxFuture<'static, ()>;
+
+    /// Previews the records that a command would remove; `None` if this process does not have the mirror.
+    fn removals(&self, query: RemovalQuery) -> Option<BoxFuture<'static, MirrorRemovals>>;
 }
 
 /// A mirror in the configuration of this process.
@@ -42,31 +45,22 @@ pub type StatusSource = Arc<dyn Fn() -> Status + Send + Sync>;
 /// The other processes of the destination, and this one.
 pub type MembersSource = Arc<dyn Fn() -> Vec<MirrorMember> + Send + Sync>;
 
-/// Previews removals; `None` if this process does not have the mirror.
-pub(super) type RemovalsSource =
-    Arc<dyn Fn(RemovalQuery) -> Option<BoxFuture<'static, MirrorRemovals>> + Send + Sync>;
-
 /// The calls, answered by this process. Cheap to clone.
 #[derive(Clone)]
 pub struct MirrorService {
-    pub(super) inner: Arc<Inner>,
-    pub(super) sources: Option<Arc<dyn Sources>>,
-    pub(super) removals: Option<RemovalsSource>,
-}
-
-pub(super) struct Inner {
     pub(super) states: Handle,
     pub(super) mirrors: MirrorsSource,
     pub(super) status: StatusSource,
     pub(super) members: MembersSource,
     pub(super) sidecar: Arc<str>,
     pub(super) forecasts: Forecasts,
+    pub(super) sources: Option<Arc<dyn Sources>>,
 }
 
 impl fmt::Debug for MirrorService {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("MirrorService")
-            .field("sidecar", &self.inner.sidecar)
+            .field("sidecar", &self.sidecar)
             .finish_non_exhaustive()
     }
 }
@@ -81,22 +75,18 @@ impl MirrorService {
         sidecar: Arc<str>,
         forecasts: Forecasts,
     ) -> Self {
-        let inner = Inner {
+        Self {
             states,
             mirrors,
             status,
             members,
             sidecar,
             forecasts,
-        };
-        Self {
-            inner: Arc::new(inner),
             sources: None,
-            removals: None,
         }
     }
 
-    /// Lets a stop list the source of its mirror first.
+    /// Lets a stop list the source of its mirror first, and a describe preview removals.
     pub(crate) fn with_sources(self, sources: Arc<dyn Sources>) -> Self {
         Self {
             sources: Some(sources),
@@ -105,7 +95,7 @@ impl MirrorService {
     }
 
     pub(super) fn configured(&self, mirror: &str) -> Option<ConfiguredMirror> {
-        let mut mirrors = (self.inner.mirrors)().into_iter();
+        let mut mirrors = (self.mirrors)().into_iter();
         mirrors.find(|configured| *configured.name == *mirror)
     }
 }

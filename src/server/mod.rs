@@ -14,7 +14,6 @@ mod handlers;
 mod login;
 mod mirror_service;
 mod rejection;
-mod removals;
 mod service;
 mod show;
 mod stop;

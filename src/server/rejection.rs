@@ -18,10 +18,7 @@ use crate::wire::frame::FrameLengthError;
 pub(super) enum Rejection {
     /// A frame length below zero.
     #[error("a frame length of {length} is no length")]
-    NegativeLength {
-        /// What the peer said.
-        length: i32,
-    },
+    NegativeLength { length: i32 },
     /// A frame length above the limit.
     #[error(transparent)]
     Oversized(#[from] FrameLengthError),
@@ -42,35 +39,23 @@ pub(super) enum Rejection {
     #[error(
         "the TLS handshake was not done within {after:?}; the listener speaks TLS ([listener.tls])"
     )]
-    SlowHandshake {
-        /// The limit.
-        after: Duration,
-    },
+    SlowHandshake { after: Duration },
     /// A call before the login.
     #[error(
         "the client called api key {api_key} without a login, but [listener.sasl] requires one; truemirror sent no answer"
     )]
-    NotLoggedIn {
-        /// The key.
-        api_key: i16,
-    },
+    NotLoggedIn { api_key: i16 },
     /// A login that failed.
     #[error("the login failed: {0}")]
     Login(&'static str),
     /// A login that takes too long.
     #[error("the login was not done within {after:?}")]
-    SlowLogin {
-        /// The limit.
-        after: Duration,
-    },
+    SlowLogin { after: Duration },
     /// A user who is gone.
     #[error(
         "user {user:?} is gone from the users file, or has other roles or another password now"
     )]
-    UserChanged {
-        /// The name.
-        user: String,
-    },
+    UserChanged { user: String },
     /// An answer of ours that the requested version cannot express.
     #[error("an answer cannot be written")]
     Unwritable,
@@ -81,62 +66,36 @@ pub(super) enum Rejection {
     #[error(
         "api key {api_key} in version {version} is not offered here; this is no Kafka broker, connect clients to a cluster"
     )]
-    UnknownApi {
-        /// The key.
-        api_key: i16,
-        /// The version.
-        version: i16,
-    },
+    UnknownApi { api_key: i16, version: i16 },
     /// A version that is not offered.
     #[error("{api} ({api_key}) is not offered in version {version}")]
     UnsupportedVersion {
-        /// The call.
         api: &'static str,
-        /// Its key.
         api_key: i16,
-        /// The version.
         version: i16,
     },
     /// A request body that cannot be read.
     #[error("the body of {api} ({api_key}) version {version} does not read: {source}")]
     Body {
-        /// The call.
         api: &'static str,
-        /// Its key.
         api_key: i16,
-        /// The version.
         version: i16,
-        /// Why.
         source: DecodeError,
     },
     /// A frame that takes too long to arrive.
     #[error("the client did not send a whole request within {after:?}: only {got} bytes arrived")]
-    SlowSender {
-        /// The limit.
-        after: Duration,
-        /// Bytes that came.
-        got: usize,
-    },
+    SlowSender { after: Duration, got: usize },
     /// An answer that the peer does not read in time.
     #[error("an answer was not read within {after:?}")]
-    SlowReader {
-        /// The limit.
-        after: Duration,
-    },
+    SlowReader { after: Duration },
     /// More connections than limits.connections.
     #[error("there are {limit} connections already (limits.connections)")]
-    Connections {
-        /// The limit.
-        limit: usize,
-    },
+    Connections { limit: usize },
     /// More connections than one address may have.
     #[error(
         "this address has {limit} connections already; one address can use half of limits.connections"
     )]
-    ConnectionsOfAddress {
-        /// The limit.
-        limit: usize,
-    },
+    ConnectionsOfAddress { limit: usize },
 }
 
 impl From<NoPlace> for Rejection {

@@ -22,10 +22,10 @@ const UNSELECTED: &str = "mirror.topics does not select the topic, so nothing is
 
 impl MirrorService {
     pub(super) fn describe(&self, request: &DescribeClusterMirrorsRequest) -> Vec<DescribedMirror> {
-        let model = self.inner.states.model();
-        let status = (self.inner.status)();
+        let model = self.states.model();
+        let status = (self.status)();
         let mut names: BTreeSet<Arc<str>> = model.mirrors().into_keys().collect();
-        names.extend((self.inner.mirrors)().into_iter().map(|mirror| mirror.name));
+        names.extend((self.mirrors)().into_iter().map(|mirror| mirror.name));
         let wanted: BTreeSet<Arc<str>> = if request.mirror_names.is_empty() {
             names.clone()
         } else {
@@ -50,7 +50,7 @@ impl MirrorService {
     }
 
     fn describe_one(&self, name: Arc<str>, shown: Option<&MirrorStatus>) -> DescribedMirror {
-        let model = self.inner.states.model();
+        let model = self.states.model();
         let (rounds, desired) = (model.last_rounds(&name), model.topics(&name));
         let mut partitions: BTreeMap<TopicPartition, DescribedMirrorPartition> = model
             .partitions_of(&name)
@@ -69,7 +69,7 @@ impl MirrorService {
                 partition: one.partition,
             };
             let state_epoch = partitions.get(&key).map_or(-1, |known| known.state_epoch);
-            let described = live(one, state_epoch, &self.inner.sidecar);
+            let described = live(one, state_epoch, &self.sidecar);
             partitions.insert(key, described);
         }
         let mut topics: BTreeMap<Arc<str>, Vec<DescribedMirrorPartition>> = BTreeMap::new();

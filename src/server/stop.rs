@@ -27,7 +27,7 @@ impl MirrorService {
         &self,
         request: StopMirrorTopicsRequest,
     ) -> Result<Vec<MirrorTopicResult>, Failure> {
-        let (mirror, model) = (&request.mirror_name, self.inner.states.model());
+        let (mirror, model) = (&request.mirror_name, self.states.model());
         let patterns = matcher(&request.patterns)?;
         self.known(mirror)?;
         let named = request.topics.iter().map(|topic| &topic.topic_name);
@@ -93,10 +93,10 @@ impl MirrorService {
     /// The topics whose partitions have states, unless the mirror refuses them. An existing destination topic gets its record only after
     /// both logs were found equal.
     fn begun(&self, mirror: &Arc<str>) -> BTreeSet<Arc<str>> {
-        let model = self.inner.states.model();
+        let model = self.states.model();
         let partitions = model.partitions_of(mirror).into_keys();
         let mut topics: BTreeSet<_> = partitions.map(|key| key.partition.topic).collect();
-        let status = (self.inner.status)();
+        let status = (self.status)();
         let shown = status.mirrors.iter().filter(|one| *one.name == **mirror);
         for error in shown.flat_map(|one| &one.topic_errors) {
             topics.remove(&error.topic);
@@ -104,8 +104,7 @@ impl MirrorService {
         topics.retain(|topic| {
             model.topic(mirror, topic).is_none()
                 && model.rival(mirror, topic).is_none()
-                && model.stopped_by(mirror, topic).is_none()
-                && model.left_by(mirror, topic, None).is_none()
+                && !self.is_given_up(mirror, topic)
         });
         topics
     }
@@ -117,7 +116,7 @@ impl MirrorService {
     ) -> Result<Outcomes, Failure> {
         let names: Vec<Arc<str>> = topics.iter().map(|(name, _)| Arc::clone(name)).collect();
         let (mirror, seen) = (Arc::clone(&request.mirror_name), seen_offset(request));
-        let states = &self.inner.states;
+        let states = &self.states;
         let answers = states.stop_topics(mirror, topics, seen, request.dry_run);
         let answers = answers.await.map_err(unavailable)?.into_iter();
         let outcomes = answers.map(|answer| answer.map_err(|refusal| refused(&refusal)));

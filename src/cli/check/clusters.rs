@@ -12,10 +12,10 @@ use kafka_protocol::messages::{
 use tokio_util::task::TaskTracker;
 
 use super::report::{CheckReport, some};
+use crate::cli::mirrors::Endpoint;
 use crate::cli::survey::{self, Reached};
-use crate::config::{self, Security};
+use crate::config;
 use crate::domain::error_chain::chain;
-use crate::domain::types::BrokerId;
 use crate::kafka::cluster::{Side, cluster_id_of};
 use crate::kafka::connect::{Address, ConnectError};
 use crate::kafka::connection::{Connection, ConnectionOptions, UnsupportedVersion};
@@ -32,8 +32,7 @@ use crate::wire::api::txn_markers::WriteTxnMarkersRequest;
 use crate::wire::schema::Request;
 
 /// An API that truemirror uses.
-pub(super) struct Need {
-    api: &'static str,
+struct Need {
     version: fn(&Connection) -> Result<i16, UnsupportedVersion>,
     /// The effect if a broker lacks the API; `None` if truemirror cannot work without it.
     without: Option<&'static str>,
@@ -41,7 +40,6 @@ pub(super) struct Need {
 
 const fn need<R: Request>() -> Need {
     Need {
-        api: R::NAME,
         version: Connection::version_of::<R>,
         without: None,
     }
@@ -56,62 +54,52 @@ const fn wish<R: Request>(without: &'static str) -> Need {
 
 const NO_GROUPS: &str = "offsets of consumer groups are not synced";
 
-pub(super) const fn source_needs() -> [Need; 7] {
-    [
-        need::<MetadataRequest>(),
-        need::<FetchRequest>(),
-        need::<ListOffsetsRequest>(),
-        need::<DescribeConfigsRequest>(),
-        wish::<DescribeProducersRequest>(
-            "truemirror cannot name a transaction that stays open and blocks its partitions",
-        ),
-        wish::<ListGroupsRequest>(NO_GROUPS),
-        wish::<OffsetFetchRequest>(NO_GROUPS),
-    ]
-}
+const SOURCE_NEEDS: &[Need] = &[
+    need::<MetadataRequest>(),
+    need::<FetchRequest>(),
+    need::<ListOffsetsRequest>(),
+    need::<DescribeConfigsRequest>(),
+    wish::<DescribeProducersRequest>(
+        "truemirror cannot name a transaction that stays open and blocks its partitions",
+    ),
+    wish::<ListGroupsRequest>(NO_GROUPS),
+    wish::<OffsetFetchRequest>(NO_GROUPS),
+];
 
-pub(super) const fn destination_needs() -> [Need; 18] {
-    [
-        need::<MetadataRequest>(),
-        need::<ProduceRequest>(),
-        need::<FetchRequest>(),
-        need::<ListOffsetsRequest>(),
-        need::<DescribeProducersRequest>(),
-        need::<WriteTxnMarkersRequest>(),
-        need::<DeleteRecordsRequest>(),
-        need::<CreateTopicsRequest>(),
-        need::<CreatePartitionsRequest>(),
-        need::<DescribeConfigsRequest>(),
-        need::<IncrementalAlterConfigsRequest>(),
-        need::<FindCoordinatorRequest>(),
-        need::<JoinGroupRequest>(),
-        need::<SyncGroupRequest>(),
-        need::<HeartbeatRequest>(),
-        wish::<LeaveGroupRequest>(
-            "other processes take over the work of a removed process only after group.session_timeout",
-        ),
-        wish::<OffsetFetchRequest>(NO_GROUPS),
-        wish::<OffsetCommitRequest>(NO_GROUPS),
-    ]
-}
+const DESTINATION_NEEDS: &[Need] = &[
+    need::<MetadataRequest>(),
+    need::<ProduceRequest>(),
+    need::<FetchRequest>(),
+    need::<ListOffsetsRequest>(),
+    need::<DescribeProducersRequest>(),
+    need::<WriteTxnMarkersRequest>(),
+    need::<DeleteRecordsRequest>(),
+    need::<CreateTopicsRequest>(),
+    need::<CreatePartitionsRequest>(),
+    need::<DescribeConfigsRequest>(),
+    need::<IncrementalAlterConfigsRequest>(),
+    need::<FindCoordinatorRequest>(),
+    need::<JoinGroupRequest>(),
+    need::<SyncGroupRequest>(),
+    need::<HeartbeatRequest>(),
+    wish::<LeaveGroupRequest>(
+        "other processes take over the work of a removed process only after group.session_timeout",
+    ),
+    wish::<OffsetFetchRequest>(NO_GROUPS),
+    wish::<OffsetCommitRequest>(NO_GROUPS),
+];
 
 /// Checks one cluster; `None` if no bootstrap server answers.
 pub(super) async fn reach(
-    side: Side,
+    endpoint: Endpoint<'_>,
     label: &str,
-    servers: &[Address],
-    security: &Security,
-    connection: &config::Connection,
-    needs: &[Need],
     report: &mut CheckReport,
 ) -> Option<Reached> {
-    let secured = Secured::for_command(security, &side.to_string(), connection.connect_timeout);
-    let tried = join_all(
-        servers
-            .iter()
-            .map(|server| knock(server, &secured, connection)),
-    )
-    .await;
+    let (side, servers, secured) = (endpoint.side, endpoint.servers, endpoint.secured());
+    let probes = servers
+        .iter()
+        .map(|server| knock(server, &secured, endpoint.connection));
+    let tried = join_all(probes).await;
     let any = tried.iter().any(Result::is_ok);
     let check = format!("{side} bootstrap server");
     for (server, outcome) in servers.iter().zip(&tried) {
@@ -129,7 +117,7 @@ pub(super) async fn reach(
     }
 
     let check = format!("{side} brokers");
-    let reached = match survey::reach(side, servers, security, connection).await {
+    let reached = match survey::reach(endpoint).await {
         Ok(reached) => reached,
         Err(obstacle) => {
             report.fail(&check, label, obstacle.found, obstacle.remedy);
@@ -151,7 +139,7 @@ pub(super) async fn reach(
         );
     }
     every_broker(&reached, &check, label, report);
-    versions(&reached.brokers, needs, side, label, report);
+    versions(&reached, label, report);
     Some(reached)
 }
 
@@ -239,16 +227,15 @@ fn every_broker(reached: &Reached, check: &str, label: &str, report: &mut CheckR
     }
 }
 
-fn versions(
-    brokers: &[(BrokerId, Connection)],
-    needs: &[Need],
-    side: Side,
-    label: &str,
-    report: &mut CheckReport,
-) {
+fn versions(reached: &Reached, label: &str, report: &mut CheckReport) {
+    let side = reached.cluster.side();
+    let needs = match side {
+        Side::Source => SOURCE_NEEDS,
+        Side::Destination => DESTINATION_NEEDS,
+    };
     let check = format!("{side} versions");
     let mut complete = true;
-    for (id, connection) in brokers {
+    for (id, connection) in &reached.brokers {
         for need in needs {
             let Err(error) = (need.version)(connection) else {
                 continue;
@@ -271,12 +258,8 @@ fn versions(
             }
         }
     }
-    if complete && !brokers.is_empty() {
-        let apis: Vec<&str> = needs.iter().map(|need| need.api).collect();
-        report.ok(
-            &check,
-            label,
-            format!("all {} APIs are supported", apis.len()),
-        );
+    if complete && !reached.brokers.is_empty() {
+        let found = format!("all {} APIs are supported", needs.len());
+        report.ok(&check, label, found);
     }
 }

@@ -2,7 +2,7 @@
 
 use super::permissions::{ALTER, ALTER_CONFIGS, Operation, lacks};
 use super::report::CheckReport;
-use crate::cli::survey::{Obstacle, Reached};
+use crate::cli::survey::{Obstacle, Pair, Reached};
 use crate::config::Mirror;
 use crate::kafka::cluster::Side;
 
@@ -38,12 +38,8 @@ const QUOTAS: Kind = Kind {
 };
 
 /// Checks that truemirror can read the ACLs of the source and change those of the destination.
-pub(super) async fn acls(
-    mirror: &Mirror,
-    source: &Reached,
-    destination: &Reached,
-    report: &mut CheckReport,
-) {
+pub(super) async fn acls(pair: &Pair<'_>, report: &mut CheckReport) {
+    let (mirror, source, destination) = (pair.mirror, pair.source, pair.destination);
     if mirror.acls.is_empty() {
         return;
     }
@@ -60,12 +56,8 @@ pub(super) async fn acls(
 }
 
 /// Checks that truemirror can read the quotas of both clusters and change those of the destination.
-pub(super) async fn quotas(
-    mirror: &Mirror,
-    source: &Reached,
-    destination: &Reached,
-    report: &mut CheckReport,
-) {
+pub(super) async fn quotas(pair: &Pair<'_>, report: &mut CheckReport) {
+    let (mirror, source, destination) = (pair.mirror, pair.source, pair.destination);
     if !mirror.quotas.sync {
         return;
     }

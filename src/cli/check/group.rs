@@ -6,7 +6,6 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::future::join_all;
 use humantime::format_duration;
 use kafka_protocol::messages::describe_groups_response::{DescribedGroup, DescribedGroupMember};
 
@@ -29,12 +28,8 @@ const SIDE: &str = "destination";
 /// Asks every broker about the group: only its coordinator answers without an error.
 pub(super) async fn group(group: &config::Group, destination: &Reached, report: &mut CheckReport) {
     let id: Arc<str> = group.id.as_str().into();
-    let timeout = destination.timeout;
-    let asked = destination.brokers.iter().map(|(broker, connection)| {
-        let id = &id;
-        async move { (*broker, describe_group(connection, id, timeout).await) }
-    });
-    let answers = join_all(asked).await;
+    let describe = |connection| describe_group(connection, &id, destination.timeout);
+    let answers = destination.on_each_broker(describe).await;
     let command = || destination.tools.grant(&["Read"], &["--group", &id]);
     let mut trouble = None;
     for (broker, answer) in answers {

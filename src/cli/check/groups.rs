@@ -4,12 +4,9 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use futures::future::join_all;
-
 use super::permissions::{DESCRIBE, READ, lacks, missing};
 use super::report::{CheckReport, some};
-use crate::cli::survey::Reached;
-use crate::config::Mirror;
+use crate::cli::survey::{Pair, Reached};
 use crate::domain::error_chain::chain;
 use crate::domain::groups::{GroupKind, group_kind};
 use crate::domain::topics::desired::Values;
@@ -27,24 +24,15 @@ const CONFIGS: &str = "group configs";
 const ASKED: usize = 50;
 
 /// Checks the groups of the source that the mirror's filter matches.
-pub(super) async fn check(
-    mirror: &Mirror,
-    source: &Reached,
-    destination: &Reached,
-    report: &mut CheckReport,
-) {
+pub(super) async fn check(pair: &Pair<'_>, report: &mut CheckReport) {
+    let (mirror, source, destination) = (pair.mirror, pair.source, pair.destination);
     let label = mirror.name.as_str();
     if !mirror.groups.sync {
         return report.ok(CHECK, label, "not synced: mirror.groups.sync = false");
     }
-    let asked = source
-        .brokers
-        .iter()
-        .map(|(broker, connection)| async move {
-            (*broker, list_groups(connection, source.timeout).await)
-        });
+    let listed = source.on_each_broker(|connection| list_groups(connection, source.timeout));
     let mut groups: BTreeSet<Arc<str>> = BTreeSet::new();
-    for (broker, answer) in join_all(asked).await {
+    for (broker, answer) in listed.await {
         match answer {
             Ok(listed) => groups.extend(
                 listed
@@ -69,40 +57,28 @@ pub(super) async fn check(
     if !groups.is_empty() {
         committing(label, &groups, destination, report).await;
     }
-    if let Err(error) = configs(mirror, source, destination, report).await {
-        let (found, remedy) = (
-            chain(&error).to_string(),
-            "check again; if the error remains, look at the broker's log",
-        );
-        report.warn(CONFIGS, label, found, remedy);
+    if let Err(error) = configs(pair, report).await {
+        let remedy = "check again; if the error remains, look at the broker's log";
+        report.warn(CONFIGS, label, chain(&error).to_string(), remedy);
     }
 }
 
 /// Checks the rights for the configs of groups. They are optional: records and offsets are copied without them.
-async fn configs(
-    mirror: &Mirror,
-    source: &Reached,
-    destination: &Reached,
-    report: &mut CheckReport,
-) -> Result<(), GroupCallError> {
+async fn configs(pair: &Pair<'_>, report: &mut CheckReport) -> Result<(), GroupCallError> {
+    let (mirror, source, destination) = (pair.mirror, pair.source, pair.destination);
     let label = mirror.name.as_str();
     let wanted = |group: &str| mirror.groups.filter.matches(group);
     let found = find_group_configs(&source.cluster, wanted, std::iter::empty(), source.timeout);
     let found = found.await?.unwrap_or_default();
     let mut warn = |reached: &Reached, operations: &[&str], groups: &[Arc<str>]| {
-        let resources: Vec<&str> = groups.iter().flat_map(|group| ["--group", group]).collect();
         let found = format!(
             "{} is missing at the {} for {}: truemirror does not copy their configs",
             operations.join(" or "),
             reached.cluster.side(),
             some(groups)
         );
-        report.warn(
-            CONFIGS,
-            label,
-            found,
-            reached.tools.grant(operations, &resources),
-        );
+        let remedy = reached.tools.grant_each(operations, "--group", groups);
+        report.warn(CONFIGS, label, found, remedy);
     };
     let is_denied = |refusal: &Refusal| refusal.code == ErrorCode::GROUP_AUTHORIZATION_FAILED;
     let named = |configs: &GroupConfigs, fits: &dyn Fn(&Result<Values, Refusal>) -> bool| {
@@ -176,15 +152,9 @@ async fn committing(
 ) {
     const CHECK: &str = "group permissions";
     let some_groups = groups.get(..ASKED).unwrap_or(groups);
-    let asked = destination
-        .brokers
-        .iter()
-        .map(|(broker, connection)| async move {
-            let answer = describe_groups(connection, some_groups, destination.timeout).await;
-            (*broker, answer)
-        });
+    let describe = |connection| describe_groups(connection, some_groups, destination.timeout);
     let mut lacking: BTreeSet<Arc<str>> = BTreeSet::new();
-    for (broker, answer) in join_all(asked).await {
+    for (broker, answer) in destination.on_each_broker(describe).await {
         let answer = match answer {
             Ok(answer) => answer,
             Err(error) => {
@@ -211,10 +181,6 @@ async fn committing(
         );
     }
     let lacking: Vec<Arc<str>> = lacking.into_iter().collect();
-    let resources: Vec<&str> = lacking
-        .iter()
-        .flat_map(|group| ["--group", group])
-        .collect();
     report.fail(
         CHECK,
         label,
@@ -222,6 +188,6 @@ async fn committing(
             "Read is missing for {}: truemirror cannot sync their offsets",
             some(&lacking)
         ),
-        destination.tools.grant(&["Read"], &resources),
+        destination.tools.grant_each(&["Read"], "--group", &lacking),
     );
 }

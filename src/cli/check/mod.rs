@@ -17,8 +17,9 @@ mod topics;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use self::clusters::{destination_needs, reach, source_needs};
+use self::clusters::reach;
 pub use self::report::{CheckReport, Row, Verdict};
+use super::mirrors::Endpoint;
 use super::plan::{self, Action};
 use super::survey::topics::{MirrorTopics, look};
 use super::survey::{self, Pair, Reached};
@@ -26,7 +27,6 @@ use crate::config::{Config, Mirror};
 use crate::coordinator::ReadModel;
 use crate::domain::error_chain::chain;
 use crate::kafka::admin::describe_broker_configs;
-use crate::kafka::cluster::Side;
 use crate::kafka::permissions;
 
 /// Checks everything that the daemon needs. A silent cluster takes at most a few times `connect_timeout` and `request_timeout`.
@@ -35,18 +35,7 @@ pub async fn check(config: &Config) -> CheckReport {
     let mirrors = config.mirrors.len();
     report.ok("configuration", "all", format!("mirrors: {mirrors}"));
     ports::check(config, &mut report);
-    let connection = &config.destination.connection;
-    let servers = &config.destination.bootstrap_servers;
-    let destination = reach(
-        Side::Destination,
-        "destination",
-        servers,
-        &config.destination.security,
-        connection,
-        &destination_needs(),
-        &mut report,
-    )
-    .await;
+    let destination = reach(Endpoint::destination(config), "destination", &mut report).await;
     let mut states = ReadModel::default();
     if let Some(destination) = &destination {
         broker_configs(config, destination, &mut report).await;
@@ -85,16 +74,7 @@ async fn check_mirror(
     taken: &mut BTreeMap<Arc<str>, Arc<str>>,
     report: &mut CheckReport,
 ) {
-    let source = reach(
-        Side::Source,
-        &mirror.name,
-        &mirror.source.bootstrap_servers,
-        &mirror.source.security,
-        &config.destination.connection,
-        &source_needs(),
-        report,
-    )
-    .await;
+    let source = reach(Endpoint::source(config, mirror), &mirror.name, report).await;
     let Some(source) = source else { return };
     identity(mirror, &source, there.map(|(reached, _)| reached), report);
     if let Some((destination, states)) = there {
@@ -111,10 +91,10 @@ async fn check_mirror(
             let found = format!("{}: {}", row.name, row.remark);
             report.warn("unselected topic", &row.mirror, found, SEE_FOUND);
         }
-        groups::check(mirror, &source, destination, report).await;
-        copied::acls(mirror, &source, destination, report).await;
-        copied::quotas(mirror, &source, destination, report).await;
-        read_only::check(mirror, &source, destination, report).await;
+        groups::check(&pair, report).await;
+        copied::acls(&pair, report).await;
+        copied::quotas(&pair, report).await;
+        read_only::check(&pair, report).await;
         repair::check(&pair, &planned, report).await;
         if plan::identity(&pair).is_none() {
             existing_topics(&pair, &planned, report).await;
@@ -125,7 +105,7 @@ async fn check_mirror(
 
 /// Topics that already exist at the destination: `run` may refuse or delete them.
 async fn existing_topics(pair: &Pair<'_>, planned: &MirrorTopics, report: &mut CheckReport) {
-    for row in plan::existing_rows(pair, planned).await {
+    for row in plan::existing::plan(pair, planned).await.rows {
         let (what, mirror) = (row.what, &row.mirror);
         let found = format!("{}: {}", row.name, row.remark);
         match row.action {
@@ -168,7 +148,6 @@ fn identity(
             "nothing; truemirror cannot notice if the address leads to another cluster",
         );
     };
-    let text = |id: &Arc<str>| id.to_string();
     if destination.and_then(id_of).is_some_and(|id| id == found) {
         return report.fail(
             CHECK,
@@ -184,7 +163,7 @@ fn identity(
             format!("source is {found}, mirror.source.cluster_id is {wanted}"),
             "correct mirror.source.bootstrap_servers or mirror.source.cluster_id",
         ),
-        _ => report.ok(CHECK, &mirror.name, text(&found)),
+        _ => report.ok(CHECK, &mirror.name, &*found),
     }
 }
 

@@ -2,7 +2,6 @@
 //! number, the time and the disk space. Must not fill offsets, nor decide which topics are mirrored.
 
 use std::collections::BTreeMap;
-use std::fmt::Write;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -10,7 +9,7 @@ use humantime::format_duration;
 use indicatif::{DecimalBytes, HumanCount};
 
 use super::report::CheckReport;
-use crate::cli::survey::Reached;
+use crate::cli::survey::{Pair, Reached};
 use crate::config::Mirror;
 use crate::domain::types::TopicPartition;
 use crate::kafka::cluster::TopicMetadata;
@@ -36,12 +35,11 @@ struct Prefix {
 
 /// A row for each topic with partitions that need a prefix fill.
 pub(super) async fn check(
-    mirror: &Mirror,
-    source: &Reached,
-    destination: &Reached,
+    pair: &Pair<'_>,
     matched: &BTreeMap<Arc<str>, TopicMetadata>,
     report: &mut CheckReport,
 ) {
+    let (mirror, source, destination) = (pair.mirror, pair.source, pair.destination);
     let label = mirror.name.as_str();
     let all = matched.iter().flat_map(|(name, topic)| {
         let partitions = topic.partitions.keys();
@@ -141,13 +139,10 @@ fn row(
     );
     let begun = prefixes.iter().filter(|one| one.begun).count();
     if begun > 0 {
-        // Writing to a text cannot fail.
-        write!(
-            found,
+        found.push_str(&format!(
             "; {begun} copies end below the log start of the source. If they were MIRRORING before, they have a gap there \
              (mirror.policy.on_gap)"
-        )
-        .ok();
+));
     }
     // The limit does not apply to gaps.
     let limit = u64::try_from(limit).unwrap_or(0);

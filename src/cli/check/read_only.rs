@@ -1,12 +1,12 @@
 //! Checks that truemirror can deny Write to mirrored topics, if `read_only = "acl"`. Must not create an ACL. Without a test ACL this
 //! check can prove that our principal is not a super user, but not that it is a super user.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use super::permissions::{ALTER, lacks};
 use super::report::{CheckReport, some};
-use crate::cli::survey::Reached;
-use crate::config::Mirror;
+use crate::cli::survey::Pair;
 use crate::domain::access::acls::AclRule;
 use crate::domain::topics::desired::may_be_mirrored;
 use crate::domain::topics::read_only::{ReadOnlyPolicy, probe_group, topic_of};
@@ -18,12 +18,8 @@ const CHECK: &str = "read_only";
 const SUPER_USERS: &str = "add it to super.users on all destination brokers and controllers, or set mirror.read_only = \"detect\"";
 
 /// Checks the authorizer, the right to change ACLs, our principal, and readers that the ACL would lock out.
-pub(super) async fn check(
-    mirror: &Mirror,
-    source: &Reached,
-    destination: &Reached,
-    report: &mut CheckReport,
-) {
+pub(super) async fn check(pair: &Pair<'_>, report: &mut CheckReport) {
+    let (mirror, destination) = (pair.mirror, pair.destination);
     if mirror.read_only != ReadOnlyPolicy::Acl {
         return;
     }
@@ -49,17 +45,14 @@ pub(super) async fn check(
         Ok(_) => {}
         Err(obstacle) => return report.refused(CHECK, &mirror.name, Side::Destination, obstacle),
     }
-    if may_be_super_user(mirror, destination, report).await {
-        shut_out(mirror, source, destination, rules.iter(), report);
+    if may_be_super_user(pair, report).await {
+        shut_out(pair, &rules, report);
     }
 }
 
 /// False if a broker proves that our principal is not a super user.
-async fn may_be_super_user(
-    mirror: &Mirror,
-    destination: &Reached,
-    report: &mut CheckReport,
-) -> bool {
+async fn may_be_super_user(pair: &Pair<'_>, report: &mut CheckReport) -> bool {
+    let (mirror, destination) = (pair.mirror, pair.destination);
     let group = probe_group(rand::random());
     for (broker, connection) in &destination.brokers {
         match no_super_user(connection, &group, destination.timeout).await {
@@ -89,14 +82,12 @@ async fn may_be_super_user(
 }
 
 /// Warns about topics without ACLs: the first ACL of a topic can lock out its readers.
-fn shut_out<'r>(
-    mirror: &Mirror,
-    source: &Reached,
-    destination: &Reached,
-    rules: impl Iterator<Item = &'r AclRule>,
-    report: &mut CheckReport,
-) {
-    let rules: Vec<&AclRule> = rules.filter(|rule| topic_of(rule).is_none()).collect();
+fn shut_out(pair: &Pair<'_>, rules: &BTreeSet<AclRule>, report: &mut CheckReport) {
+    let (mirror, source, destination) = (pair.mirror, pair.source, pair.destination);
+    let rules: Vec<&AclRule> = rules
+        .iter()
+        .filter(|rule| topic_of(rule).is_none())
+        .collect();
     let topics = source.metadata.topics.iter();
     let mirrored = topics.filter(|(name, topic)| {
         mirror.topics.filter.matches(name) && may_be_mirrored(name, topic.is_internal)

@@ -19,7 +19,7 @@ pub(super) async fn check(pair: &Pair<'_>, planned: &MirrorTopics, report: &mut 
     let Ok(connection) = destination.controller().await else {
         return;
     };
-    let label = pair.mirror.name.as_str();
+    let (label, tools) = (pair.mirror.name.as_str(), &destination.tools);
     if policy.on_divergence == OnDivergence::Recreate {
         let existing = planned
             .keys()
@@ -27,17 +27,12 @@ pub(super) async fn check(pair: &Pair<'_>, planned: &MirrorTopics, report: &mut 
         let existing: Vec<_> = existing.cloned().collect();
         let lacking = lacking(&connection, pair, &existing, false).await;
         if !lacking.is_empty() {
-            let resources: Vec<&str> = lacking.iter().flat_map(|name| ["--topic", name]).collect();
             let found = format!(
                 "Create is missing for {}: truemirror could not recreate a topic that differs",
                 some(&lacking)
             );
-            report.fail(
-                WHAT,
-                label,
-                found,
-                destination.tools.grant(&["Create"], &resources),
-            );
+            let remedy = tools.grant_each(&["Create"], "--topic", &lacking);
+            report.fail(WHAT, label, found, remedy);
         }
     }
     if policy.on_divergence != OnDivergence::Fail && policy.rescue {
@@ -49,22 +44,13 @@ pub(super) async fn check(pair: &Pair<'_>, planned: &MirrorTopics, report: &mut 
             .filter(|(_, name)| lacking.contains(name));
         let prefixes: Vec<String> = topics.map(|(topic, _)| rescue_prefix(topic)).collect();
         if !prefixes.is_empty() {
-            let resources = prefixes.iter().flat_map(|prefix| ["--topic", prefix]);
-            let resources: Vec<&str> = resources
-                .chain(["--resource-pattern-type", "prefixed"])
-                .collect();
             let found = format!(
                 "a right is missing for the rescue topics {}: a topic with records that only the destination has would stay FAILED",
                 some(&prefixes)
             );
-            report.warn(
-                WHAT,
-                label,
-                found,
-                destination
-                    .tools
-                    .grant(&["Create", "Write", "Read"], &resources),
-            );
+            let grant = tools.grant_each(&["Create", "Write", "Read"], "--topic", &prefixes);
+            let remedy = format!("{grant} --resource-pattern-type prefixed");
+            report.warn(WHAT, label, found, remedy);
         }
     }
 }

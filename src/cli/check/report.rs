@@ -2,10 +2,9 @@
 
 use std::fmt;
 
-use comfy_table::presets::UTF8_FULL_CONDENSED;
-use comfy_table::{ContentArrangement, Table};
 use serde::Serialize;
 
+use crate::cli::output::{abridged, framed_table};
 use crate::cli::survey::Obstacle;
 use crate::kafka::cluster::Side;
 
@@ -13,7 +12,7 @@ use crate::kafka::cluster::Side;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "UPPERCASE")]
 pub enum Verdict {
-    /// No obstacle.
+    /// Nothing to do.
     Ok,
     /// Mirroring works, with a restriction.
     Warn,
@@ -83,7 +82,7 @@ impl CheckReport {
         self.push(check, side, Verdict::Fail, found.into(), what_to_do.into());
     }
 
-    /// For a cluster that refused to answer.
+    /// Adds a FAIL row for a request that a cluster refused.
     pub(super) fn refused(&mut self, check: &str, label: &str, side: Side, obstacle: Obstacle) {
         let remedy = match obstacle.remedy {
             none if none.is_empty() => format!("look at the {side} broker's log"),
@@ -113,11 +112,7 @@ impl CheckReport {
 impl fmt::Display for CheckReport {
     /// A table as wide as the terminal, and a summary.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let mut table = Table::new();
-        table
-            .load_preset(UTF8_FULL_CONDENSED)
-            .set_content_arrangement(ContentArrangement::Dynamic)
-            .set_header(["check", "mirror/side", "result", "found", "what to do"]);
+        let mut table = framed_table(&["check", "mirror/side", "result", "found", "what to do"]);
         for row in &self.rows {
             table.add_row([
                 &row.check,
@@ -141,13 +136,7 @@ impl fmt::Display for CheckReport {
 
 /// The first names, and the number of the other names.
 pub(super) fn some<T: AsRef<str>>(names: &[T]) -> String {
-    const SHOWN: usize = 5;
-    let shown: Vec<&str> = names.iter().take(SHOWN).map(AsRef::as_ref).collect();
-    let text = shown.join(", ");
-    match names.len().checked_sub(SHOWN) {
-        Some(more) if more > 0 => format!("{text} and {more} more"),
-        _ => text,
-    }
+    abridged(names, 5)
 }
 
 #[cfg(test)]

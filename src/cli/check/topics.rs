@@ -20,12 +20,7 @@ use crate::kafka::cluster::{Lane, Metadata, TopicMetadata};
 
 /// Checks every topic that the mirror's filter matches.
 pub(super) async fn check(pair: &Pair<'_>, planned: &MirrorTopics, report: &mut CheckReport) {
-    let Pair {
-        mirror,
-        source,
-        destination,
-        ..
-    } = pair;
+    let (mirror, source, destination) = (pair.mirror, pair.source, pair.destination);
     let label = mirror.name.as_str();
     let matched = matching(mirror, &source.metadata, &source.tools, report);
     let names: Vec<Arc<str>> = matched.keys().cloned().collect();
@@ -41,8 +36,8 @@ pub(super) async fn check(pair: &Pair<'_>, planned: &MirrorTopics, report: &mut 
     if names.is_empty() {
         return;
     }
-    permissions(mirror, source, destination, &matched, report).await;
-    prefix::check(mirror, source, destination, &matched, report).await;
+    permissions(pair, &matched, report).await;
+    prefix::check(pair, &matched, report).await;
     let planned = planned
         .iter()
         .filter(|(name, _)| matched.contains_key(*name));
@@ -196,12 +191,11 @@ fn replication(mirror: &Mirror, destination: &Reached, report: &mut CheckReport)
 }
 
 async fn permissions(
-    mirror: &Mirror,
-    source: &Reached,
-    destination: &Reached,
+    pair: &Pair<'_>,
     matched: &BTreeMap<Arc<str>, TopicMetadata>,
     report: &mut CheckReport,
 ) {
+    let (mirror, source, destination) = (pair.mirror, pair.source, pair.destination);
     let label = mirror.name.as_str();
     let all: Vec<Arc<str>> = matched.keys().cloned().collect();
     let to_read = [READ, DESCRIBE, DESCRIBE_CONFIGS];
@@ -268,12 +262,11 @@ async fn may(
         return report.ok(check, label, found);
     }
     for (operations, topics) in lacking {
-        let resources: Vec<&str> = topics.iter().flat_map(|topic| ["--topic", topic]).collect();
         report.fail(
             check,
             label,
             format!("{} is missing for {}", operations.join(", "), some(&topics)),
-            cluster.tools.grant(&operations, &resources),
+            cluster.tools.grant_each(&operations, "--topic", &topics),
         );
     }
 }

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 use std::error::Error;
-use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -16,6 +15,7 @@ use crate::kafka::acls::{delete_acls, describe_acls_like};
 use crate::kafka::admin::{AdminError, NewTopic, create_topic, delete_topic};
 use crate::kafka::append::{Appended, LogAppender, Standing};
 use crate::kafka::cluster::{Cluster, Lane, Topics};
+use crate::kafka::connection::Connection;
 use crate::kafka::group_offsets::{Committed, commit_offsets, coordinators, fetch_offsets, logs};
 use crate::kafka::reader::{ReadOptions, VisibleReader};
 use crate::wire::error_code::ErrorCode;
@@ -27,18 +27,12 @@ const OWNER: &str = "\u{0}drill";
 /// How long a cluster may take for one change.
 const PATIENCE: Duration = Duration::from_secs(30);
 
-/// Pause between two looks at something that brokers do by themselves.
-const LOOK: Duration = Duration::from_millis(20);
+/// Pause between two checks of a condition that a drill waits for.
+pub(super) const LOOK: Duration = Duration::from_millis(20);
 
 /// Why a step failed, in words for the operator.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Fault(pub(super) String);
-
-impl fmt::Display for Fault {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.0)
-    }
-}
 
 impl<E: Error + 'static> From<E> for Fault {
     fn from(error: E) -> Self {
@@ -65,10 +59,7 @@ pub(super) struct Canary {
 
 impl Canary {
     pub(super) fn partition(&self) -> TopicPartition {
-        TopicPartition {
-            topic: Arc::clone(&self.name),
-            partition: 0,
-        }
+        TopicPartition::new(&self.name, 0)
     }
 
     /// Deletes the topics of a drill on both clusters. Returns how many there were.
@@ -157,9 +148,8 @@ impl Canary {
         let owner = format!("{OWNER} {}", cluster.side());
         let config = AppendConfig::new(producer_id(&owner, &partition, 0));
         let (limit, clock) = (self.request_timeout, self.wall_clock_ms);
-        Ok(Writer {
-            appender: LogAppender::new(cluster.clone(), partition, id, config, limit, clock),
-        })
+        let appender = LogAppender::new(cluster.clone(), partition, id, config, limit, clock);
+        Ok(Writer { appender })
     }
 
     /// The high watermark of the topic.
@@ -209,10 +199,7 @@ impl Canary {
         .await
     }
 
-    async fn coordinator(
-        &self,
-        cluster: &Cluster,
-    ) -> Result<crate::kafka::connection::Connection, Fault> {
+    async fn coordinator(&self, cluster: &Cluster) -> Result<Connection, Fault> {
         let groups = [Arc::clone(&self.name)];
         let found = coordinators(cluster, &groups, self.request_timeout).await?;
         match found.into_values().next() {

@@ -15,11 +15,11 @@ use tokio::time::{Instant, sleep, timeout};
 use tokio_util::task::TaskTracker;
 use toml::{Table, Value};
 
-use self::canary::{Canary, Fault};
+use self::canary::{Canary, Fault, LOOK};
 pub use self::report::{DrillReport, Loss};
 use super::ConfigArgs;
-use super::mirrors::{NotOneMirror, cluster, only};
-use super::tables::{Marks, written};
+use super::mirrors::{Endpoint, NotOneMirror, only};
+use super::tables::{Marks, mirror_table, written};
 use crate::config::{Config, ConfigErrors};
 use crate::domain::address::Address;
 use crate::domain::error_chain::chain;
@@ -27,7 +27,7 @@ use crate::domain::state_topic::state::PartitionState;
 use crate::domain::status::JobName;
 use crate::domain::topics::drill::canary_topic;
 use crate::domain::topics::read_only::ReadOnlyPolicy;
-use crate::kafka::cluster::Side;
+use crate::kafka::cluster::Cluster;
 use crate::kafka::connection::Connection;
 use crate::kafka::dial::Secured;
 use crate::kafka::peer::connect;
@@ -70,9 +70,6 @@ pub enum DrillError {
 /// How long one step may take.
 const PATIENCE: Duration = Duration::from_secs(60);
 
-/// Pause between two looks at something that happens by itself.
-const LOOK: Duration = Duration::from_millis(20);
-
 /// The job for the ACL retries a passing error within this time.
 const JOB_RETRY: Duration = Duration::from_secs(7);
 
@@ -102,20 +99,18 @@ where
     let listener = free_address()?;
     let own = configured(&tables, &mirror.name, &name, &listener);
     let own = Config::parse("the configuration of the drill", &own)?;
-    let connection = &config.destination.connection;
-    let of = |side, servers, security| {
-        let cluster = cluster(side, servers, security, connection);
+    let cluster = |endpoint: Endpoint<'_>| {
+        let cluster = Cluster::new(endpoint.options());
         cluster.map_err(|error| DrillError::Address(chain(&error).to_string()))
     };
-    let (there, here) = (&mirror.source, &config.destination);
     let canary = Canary {
-        source: of(Side::Source, &there.bootstrap_servers, &there.security)?,
-        destination: of(Side::Destination, &here.bootstrap_servers, &here.security)?,
+        source: cluster(Endpoint::source(&config, mirror))?,
+        destination: cluster(Endpoint::destination(&config))?,
         state_topic: format!("{name}.state").into(),
         name,
         denies_writes: mirror.read_only == ReadOnlyPolicy::Acl,
         copies_groups: mirror.groups.sync,
-        request_timeout: connection.request_timeout,
+        request_timeout: config.destination.connection.request_timeout,
         wall_clock_ms,
     };
     let mut report = DrillReport::new(&mirror.name);
@@ -147,12 +142,9 @@ async fn step<T>(
     let begun = Instant::now();
     let done = timeout(PATIENCE, work).await;
     let done = done.unwrap_or_else(|_| Err(Fault(format!("not done within {PATIENCE:?}"))));
-    let (value, words) = match done {
-        Ok((value, words)) => (Ok(value), Ok(words)),
-        Err(fault) => (Err(fault.clone()), Err(fault)),
-    };
-    report.add(name, begun.elapsed(), &words);
-    value
+    let outcome = done.as_ref().map(|(_, result)| result.clone());
+    report.add(name, begun.elapsed(), &outcome.map_err(Fault::clone));
+    done.map(|(value, _)| value)
 }
 
 async fn remove(canary: &Canary) -> Result<((), String), Fault> {
@@ -166,22 +158,15 @@ async fn prepare(canary: &Canary, report: &mut DrillReport) -> Result<(), Fault>
     step(report, name, remove(canary)).await?;
     let work = async {
         canary.create().await?;
-        let end = canary
-            .writer(&canary.source)
-            .await?
-            .write(FIRST_RECORDS)
-            .await?;
+        let mut writer = canary.writer(&canary.source).await?;
+        let end = writer.write(FIRST_RECORDS).await?;
         if !canary.copies_groups {
-            return Ok((end, format!("{end} records; mirror.groups.sync is false")));
+            return Ok(((), format!("{end} records; mirror.groups.sync is false")));
         }
         canary.commit(&canary.source, GROUP_OFFSET).await?;
-        Ok((
-            end,
-            format!("{end} records, group at offset {GROUP_OFFSET}"),
-        ))
+        Ok(((), format!("{end} records, group at offset {GROUP_OFFSET}")))
     };
-    step(report, "create a topic and a group at the source", work).await?;
-    Ok(())
+    step(report, "create a topic and a group at the source", work).await
 }
 
 /// Mirrors the canary topic, stops it, and uses it at the destination.
@@ -373,10 +358,7 @@ fn free_address() -> Result<Address, io::Error> {
 /// quotas are not copied, because they belong to other topics and clients.
 fn configured(tables: &Table, mirror: &str, name: &str, listener: &Address) -> String {
     let exactly = |text: &str| Value::Array(vec![Value::from(regex::escape(text))]);
-    let mirrors = tables.get("mirror").and_then(Value::as_array);
-    let mirrors = mirrors.into_iter().flatten().filter_map(Value::as_table);
-    let named = |one: &&Table| one.get("name").and_then(Value::as_str) == Some(mirror);
-    let mut mirror = mirrors.clone().find(named).cloned().unwrap_or_default();
+    let mut mirror = mirror_table(tables, mirror);
     mirror.retain(|key, _| !["acls", "quotas"].contains(&key));
     mirror.insert("name".to_owned(), name.into());
     let nothing = || Value::Array(Vec::new());

@@ -6,6 +6,7 @@ use std::time::Duration;
 use serde::Serialize;
 
 use super::canary::Fault;
+use crate::cli::output::to_json;
 
 /// What a failover would have lost.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize)]
@@ -58,7 +59,7 @@ impl DrillReport {
             name,
             seconds: took.as_secs_f64(),
             result: outcome.clone().unwrap_or_default(),
-            error: outcome.as_ref().err().map(ToString::to_string),
+            error: outcome.as_ref().err().map(|error| error.0.clone()),
         });
     }
 
@@ -69,7 +70,7 @@ impl DrillReport {
 
     /// The report as indented JSON.
     pub fn json(&self) -> String {
-        serde_json::to_string_pretty(self).unwrap_or_else(|error| error.to_string())
+        to_json(self)
     }
 }
 

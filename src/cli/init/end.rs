@@ -18,49 +18,57 @@ use crate::kafka::dial::Secured;
 /// Time limit of a request for a token.
 const TOKEN_LIMIT: Duration = Duration::from_secs(10);
 
-/// One of the two clusters before it is found.
+/// The arguments for one cluster.
 pub(super) struct End {
-    pub(super) side: Side,
-    /// The argument for its addresses.
-    pub(super) flag: &'static str,
-    /// The argument for its security keys.
-    pub(super) security: &'static str,
-    /// Keys whose values are the usual answers.
-    pub(super) like: Keys,
-    pub(super) question: &'static str,
+    side: Side,
+    servers: Vec<Address>,
+    keys: Keys,
 }
 
 impl End {
-    /// Finds out how the cluster speaks, and asks for each key that it wants.
+    pub(super) fn new(side: Side, servers: &[Address], keys: &[(String, String)]) -> Self {
+        Self {
+            side,
+            servers: servers.to_vec(),
+            keys: Keys::new(keys),
+        }
+    }
+
+    /// Detects the security protocol of the cluster, and prompts for each missing key. `like` has the defaults of the prompts.
     pub(super) async fn find(
-        &self,
-        servers: &[Address],
-        mut keys: Keys,
+        self,
+        like: &Keys,
         person: Option<&Person>,
         files: &mut Files,
     ) -> Result<Found, InitError> {
-        let mut servers = match (servers, person) {
-            ([], Some(person)) => person.ask(self.question, None, addresses)?,
-            ([], None) => return Err(InitError::Missing { flag: self.flag }),
-            (servers, _) => servers.to_vec(),
+        let (side, mut servers, mut keys) = (self.side, self.servers, self.keys);
+        let (flag, question) = match side {
+            Side::Source => ("--source", "Source, the cluster to copy from"),
+            Side::Destination => ("--destination", "Destination, the cluster to copy to"),
         };
+        let question = format!("{question} (host:port, more with commas)");
+        let security_flag = format!("{flag}-security");
+        if servers.is_empty() {
+            let person = person.ok_or(InitError::Missing { flag })?;
+            servers = person.ask(&question, None, addresses)?;
+        }
         // The error of the first try, while TLS is a guess.
         let mut before_tls = None;
         loop {
-            let security = keys.security(self.security)?;
-            let error = match metadata(self.side, &servers, &security).await? {
+            let security = keys.security(&security_flag)?;
+            let error = match metadata(side, &servers, &security).await? {
                 Ok(metadata) => {
                     let found = Found {
                         servers,
                         keys,
                         metadata,
                     };
-                    say(&format!("{}: {}\n", self.side, found.summary()))?;
+                    say(&format!("{side}: {}\n", found.summary()))?;
                     return Ok(found);
                 }
                 Err(error) => error,
             };
-            let mut lack = lack(&error, &keys);
+            let lack = lack(&error, &keys);
             if lack == Some(Lack::Tls) {
                 keys.tls = true;
                 before_tls = Some(error);
@@ -97,7 +105,7 @@ impl End {
                 (error, None) => chain(&error).to_string(),
             };
             let Some(person) = person else {
-                let remedy = lack.take().map(|lack| lack.remedy(self.security));
+                let remedy = lack.map(|lack| lack.remedy(&security_flag));
                 let remedy = remedy.map(|remedy| format!("; try {remedy}"));
                 return Err(InitError::Unreachable {
                     reason,
@@ -106,11 +114,11 @@ impl End {
             };
             person.tell(&format!("  {reason}"))?;
             match lack {
-                None => servers = person.ask(self.question, Some(&listed(&servers)), addresses)?,
+                None => servers = person.ask(&question, Some(&listed(&servers)), addresses)?,
                 Some(lack) => {
                     let mut missing = Missing {
-                        side: self.side,
-                        like: &self.like,
+                        side,
+                        like,
                         keys: &mut keys,
                         person,
                         files,

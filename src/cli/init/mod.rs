@@ -18,8 +18,9 @@ use self::end::End;
 use self::files::Files;
 use self::person::Person;
 use self::security::Keys;
-use self::text::{configuration, counted, shortened, usual};
+use self::text::{configuration, shortened, usual};
 use super::ConfigArgs;
+use super::output::counted;
 use super::selection::{Selection, literal, topic_list};
 use super::typed::TypedError;
 use crate::config::{Config, ConfigErrors};
@@ -150,32 +151,14 @@ pub async fn init(args: &InitArgs) -> Result<Option<Config>, InitError> {
     }
     let mut files = Files::beside(path).map_err(refused)?;
 
-    let source = End {
-        side: Side::Source,
-        flag: "--source",
-        security: "--source-security",
-        like: Keys::default(),
-        question: "Source, the cluster to copy from (host:port, more with commas)",
-    };
-    let source = source
-        .find(
-            &args.source,
-            Keys::new(&args.source_security),
-            person,
-            &mut files,
-        )
-        .await?;
-    let destination = End {
-        side: Side::Destination,
-        flag: "--destination",
-        security: "--destination-security",
-        like: source.keys.clone(),
-        question: "Destination, the cluster to copy to (host:port, more with commas)",
-    };
-    let keys = Keys::new(&args.destination_security);
-    let destination = destination
-        .find(&args.destination, keys, person, &mut files)
-        .await?;
+    let source = End::new(Side::Source, &args.source, &args.source_security);
+    let source = source.find(&Keys::default(), person, &mut files).await?;
+    let destination = End::new(
+        Side::Destination,
+        &args.destination,
+        &args.destination_security,
+    );
+    let destination = destination.find(&source.keys, person, &mut files).await?;
     let ids = [&source, &destination].map(|end| end.metadata.cluster_id.clone());
     if let [Some(one), Some(other)] = ids
         && one == other

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::security::Keys;
+use crate::cli::output::{abridged, counted};
 use crate::cli::quoting::value;
 use crate::config::NamePatterns;
 use crate::domain::address::Address;
@@ -30,14 +31,6 @@ impl Found {
             counted(self.metadata.brokers.len(), "broker"),
             self.keys.protocol()
         )
-    }
-}
-
-/// "1 topic", "2 topics".
-pub(super) fn counted(count: usize, what: &str) -> String {
-    match count {
-        1 => format!("1 {what}"),
-        _ => format!("{count} {what}s"),
     }
 }
 
@@ -116,12 +109,7 @@ fn comment(text: &str) -> String {
 
 /// The first names, and the number of the others.
 pub(super) fn shortened(names: &[impl AsRef<str>]) -> String {
-    let first: Vec<&str> = names.iter().take(NAMED).map(AsRef::as_ref).collect();
-    let more = match names.len().saturating_sub(NAMED) {
-        0 => String::new(),
-        more => format!(" and {more} more"),
-    };
-    first.join(", ") + &more
+    abridged(names, NAMED)
 }
 
 /// One line for each pattern, with what it matches now.

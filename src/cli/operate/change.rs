@@ -5,23 +5,25 @@ use std::io::{self, BufRead, Write};
 use std::sync::Arc;
 
 use super::members::{find, gather};
-use super::server::{OperateError, Server, ServerArgs};
-use super::show::unanswered;
+use super::server::{OperateError, Server, ServerArgs, accepted};
+use super::show::{state_of, unanswered};
 use super::topics::{Resolved, resolve};
 use super::words::refusal;
+use crate::cli::output::counted;
 use crate::cli::selection::Selection;
 use crate::domain::state_topic::state::{DesiredState, PartitionState};
 use crate::host;
 use crate::wire::error_code::ErrorCode;
 use crate::wire::mirror_rpc::{
-    DeleteClusterMirrorRequest, DescribedMirror, DescribedMirrorTopic, MirrorTopicName,
-    MirrorTopicResult, PauseMirrorTopicsRequest, RecoverMirrorTopicsRequest,
-    ResumeMirrorTopicsRequest, StartMirrorTopic, StartMirrorTopicsRequest, StopMirrorTopicsRequest,
+    DescribedMirror, DescribedMirrorTopic, MirrorTopicName, MirrorTopicResult,
+    PauseMirrorTopicsRequest, RecoverMirrorTopicsRequest, ResumeMirrorTopicsRequest,
+    StartMirrorTopic, StartMirrorTopicsRequest, StopMirrorTopicsRequest,
 };
 
 /// A change of mirrored topics.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Change {
+    Start,
     Pause,
     Resume,
     Stop,
@@ -29,327 +31,206 @@ pub(super) enum Change {
 }
 
 impl Change {
-    /// True if the command would change the topic. Looks at the desired state, because the states of partitions follow it with a
+    /// True if the command would change the topic. Checks the desired state, because the states of partitions follow it with a
     /// delay.
-    fn useful(self, topic: &DescribedMirrorTopic) -> bool {
+    fn applies_to(self, topic: &DescribedMirrorTopic) -> bool {
         let desired = PartitionState::from_number(topic.desired_state).ok();
         let desired = desired
             .and_then(DesiredState::from_state)
             .unwrap_or_default();
         match self {
+            Self::Start => true,
             Self::Pause => desired == DesiredState::Mirroring,
             Self::Resume => desired == DesiredState::Paused,
             Self::Stop => desired != DesiredState::Stopped,
             Self::Recover => {
-                let mut states = topic.partitions.iter().map(|one| &*one.state_value);
-                states.any(|state| state == PartitionState::Failed.name())
+                let mut states = topic.partitions.iter().map(state_of);
+                states.any(|state| state == PartitionState::Failed)
             }
         }
     }
 
-    /// Outcome of the command.
-    const fn doing(self) -> &'static str {
-        match self {
-            Self::Pause => "pausing",
-            Self::Resume => "resuming",
-            Self::Stop => "stopping",
-            Self::Recover => "retrying",
-        }
-    }
-
-    /// How to see that the change is complete.
-    const fn then(self) -> &'static str {
-        match self {
-            Self::Stop => "; topics are writable when truemirror describe shows STOPPED",
-            Self::Pause | Self::Resume | Self::Recover => "",
-        }
-    }
-
-    /// Outcome of a dry run.
-    const fn would(self) -> &'static str {
-        match self {
-            Self::Pause => "would be paused",
-            Self::Resume => "would be resumed",
-            Self::Stop => "would be stopped",
-            Self::Recover => "would be retried",
-        }
+    /// The effect on a topic, as it is printed.
+    const fn effect(self, dry_run: bool) -> &'static str {
+        let (real, dry) = match self {
+            Self::Start => ("starting", "would be started"),
+            Self::Pause => ("pausing", "would be paused"),
+            Self::Resume => ("resuming", "would be resumed"),
+            Self::Stop => ("stopping", "would be stopped"),
+            Self::Recover => ("retrying", "would be retried"),
+        };
+        if dry_run { dry } else { real }
     }
 }
 
-/// The server's answer.
+/// The server's response.
 #[derive(Default)]
 pub(super) struct Outcome {
-    pub(super) code: ErrorCode,
+    code: ErrorCode,
     message: Option<Arc<str>>,
     pub(super) topics: Vec<MirrorTopicResult>,
 }
 
-macro_rules! outcome {
-    ($server:expr, $request:expr) => {{
-        let answer = $server.call(&$request).await?;
-        Outcome {
-            code: answer.error_code,
-            message: answer.error_message,
-            topics: answer.topics,
+impl Outcome {
+    /// True if the response has neither an error nor a topic.
+    pub(super) fn is_empty(&self) -> bool {
+        self.code.is_none() && self.topics.is_empty()
+    }
+
+    /// The number of accepted topics. Fails if the server refused the whole request; the first error of a topic stands in the same field.
+    pub(super) fn accepted_count(&self, mirror: &str) -> Result<usize, OperateError> {
+        let codes = self.topics.iter().map(|topic| topic.error_code);
+        if !codes.clone().any(|code| code == self.code) {
+            accepted(
+                &format!("mirror {mirror}"),
+                self.code,
+                self.message.as_ref(),
+            )?;
         }
-    }};
+        Ok(codes.filter(|code| code.is_none()).count())
+    }
 }
 
-/// One command for one mirror.
+/// One change of the selected topics of one mirror.
 #[derive(Debug)]
-pub(super) struct Order<'a> {
+pub(super) struct TopicCommand<'a> {
     pub(super) server: &'a ServerArgs,
     pub(super) mirror: &'a str,
     pub(super) dry_run: bool,
+    pub(super) change: Change,
+    pub(super) selection: Selection,
+    /// Only a start has these patterns.
+    pub(super) exclude: &'a [String],
 }
 
-impl Order<'_> {
-    /// Sends `change`; true if no topic was refused.
-    pub(super) async fn change(
-        &self,
-        change: Change,
-        selection: &Selection,
-    ) -> Result<bool, OperateError> {
-        let (resolved, _) = self.resolve(change, selection).await?;
-        if resolved.topics.is_empty() {
-            return self.nothing_to_do(change, selection, &resolved);
-        }
-        let outcome = self.send(change, resolved.topics, Vec::new()).await?;
-        self.tell_change(change, outcome)
-    }
-
-    pub(super) fn tell_change(
-        &self,
-        change: Change,
-        outcome: Outcome,
-    ) -> Result<bool, OperateError> {
-        self.tell(outcome, change.doing(), change.would(), change.then())
-    }
-
-    /// Sends the call. Only a stop takes `patterns`.
-    pub(super) async fn send(
-        &self,
-        change: Change,
-        topics: Vec<Arc<str>>,
-        patterns: Vec<Arc<str>>,
-    ) -> Result<Outcome, OperateError> {
-        let server = Server::connect(self.server).await?;
-        let mirror_name = Arc::from(self.mirror);
-        let name = |name: Arc<str>| MirrorTopicName { topic_name: name };
-        let topics = topics.into_iter().map(name).collect();
-        let dry_run = self.dry_run;
-        let outcome = match change {
-            Change::Pause => outcome!(
-                server,
-                PauseMirrorTopicsRequest {
-                    mirror_name,
-                    topics,
-                    state_validation_offset: -1,
-                    dry_run,
-                }
-            ),
-            Change::Resume => outcome!(
-                server,
-                ResumeMirrorTopicsRequest {
-                    mirror_name,
-                    topics,
-                    state_validation_offset: -1,
-                    dry_run,
-                }
-            ),
-            Change::Stop => outcome!(
-                server,
-                StopMirrorTopicsRequest {
-                    mirror_name,
-                    topics,
-                    state_validation_offset: -1,
-                    patterns,
-                    dry_run,
-                }
-            ),
-            Change::Recover => outcome!(
-                server,
-                RecoverMirrorTopicsRequest {
-                    mirror_name,
-                    topics,
-                    dry_run,
-                }
-            ),
-        };
-        Ok(outcome)
-    }
-
-    /// The topics to change, and the mirror if a pattern made it necessary to describe it.
+impl TopicCommand<'_> {
+    /// The topics to change, and the mirror if a pattern made it necessary to describe it. The server resolves the patterns of a start,
+    /// because only the server knows the topics of the source.
     pub(super) async fn resolve(
         &self,
-        change: Change,
-        selection: &Selection,
     ) -> Result<(Resolved, Option<DescribedMirror>), OperateError> {
-        if !selection.has_patterns() {
-            return Ok((resolve(selection, None, |_| true), None));
+        if self.change == Change::Start || !self.selection.has_patterns() {
+            return Ok((resolve(&self.selection, None, |_| true), None));
         }
         let gathered = gather(self.server, Some(self.mirror)).await?;
         for silent in &gathered.silent {
-            say(&mut host::stderr(), &unanswered(silent))?;
+            write(host::stderr(), &unanswered(silent))?;
         }
         let mirror = find(&gathered, self.mirror)?;
-        let resolved = resolve(selection, Some(mirror), |topic| change.useful(topic));
+        let applies = |topic: &DescribedMirrorTopic| self.change.applies_to(topic);
+        let resolved = resolve(&self.selection, Some(mirror), applies);
         Ok((resolved, Some(mirror.clone())))
     }
 
-    /// Says that the command changes no topic. It is an error if no topic matches.
-    pub(super) fn nothing_to_do(
+    /// Sends the request. A start and a stop also send the patterns.
+    pub(super) async fn send(
         &self,
-        change: Change,
-        selection: &Selection,
-        resolved: &Resolved,
-    ) -> Result<bool, OperateError> {
-        if resolved.left_out.is_empty() {
-            return Err(OperateError::NoTopic {
-                mirror: self.mirror.to_owned(),
-                patterns: selection.texts(),
-            });
-        }
-        let left_out = resolved.left_out.len();
-        let line = format!(
-            "mirror {}: nothing to do: {} found, none of them {}",
-            self.mirror,
-            topics_of(left_out),
-            change.would()
-        );
-        say(&mut host::stdout(), &line)?;
-        Ok(true)
-    }
-
-    /// Sends a start. The server resolves patterns: only it knows the topics of the source.
-    pub(super) async fn send_start(
-        &self,
-        selection: &Selection,
-        exclude: &[String],
+        names: &[Arc<str>],
+        dry_run: bool,
     ) -> Result<Outcome, OperateError> {
         let server = Server::connect(self.server).await?;
-        let topic = |name: &Arc<str>| StartMirrorTopic {
-            topic_name: Arc::clone(name),
-            ..StartMirrorTopic::default()
+        let (mirror_name, state_validation_offset) = (Arc::from(self.mirror), -1);
+        let patterns: Vec<_> = self.selection.patterns.texts().map(Arc::from).collect();
+        let topic = |topic_name| MirrorTopicName { topic_name };
+        let topics: Vec<_> = names.iter().cloned().map(topic).collect();
+        macro_rules! call {
+            ($request:ident: $($field:ident),+) => {{
+                let request = $request { mirror_name, dry_run, $($field),+ };
+                let response = server.call(&request).await?;
+                Outcome {
+                    code: response.error_code,
+                    message: response.error_message,
+                    topics: response.topics,
+                }
+            }};
+        }
+        let outcome = match self.change {
+            Change::Start => {
+                let topic = |topic_name| StartMirrorTopic {
+                    topic_name,
+                    ..StartMirrorTopic::default()
+                };
+                let topics = names.iter().cloned().map(topic).collect();
+                let include_patterns = patterns;
+                let exclude_patterns = self.exclude.iter().map(|text| Arc::from(&**text)).collect();
+                call!(StartMirrorTopicsRequest: topics, state_validation_offset, include_patterns, exclude_patterns)
+            }
+            Change::Pause => call!(PauseMirrorTopicsRequest: topics, state_validation_offset),
+            Change::Resume => call!(ResumeMirrorTopicsRequest: topics, state_validation_offset),
+            Change::Stop => {
+                call!(StopMirrorTopicsRequest: topics, state_validation_offset, patterns)
+            }
+            Change::Recover => call!(RecoverMirrorTopicsRequest: topics),
         };
-        let request = StartMirrorTopicsRequest {
-            mirror_name: Arc::from(self.mirror),
-            topics: selection.names.iter().map(topic).collect(),
-            state_validation_offset: -1,
-            include_patterns: selection.patterns.texts().map(Arc::from).collect(),
-            exclude_patterns: exclude
-                .iter()
-                .map(|text| Arc::from(text.as_str()))
-                .collect(),
-            dry_run: self.dry_run,
-        };
-        let outcome = outcome!(server, request);
-        if outcome.code.is_none() && outcome.topics.is_empty() {
-            return Err(OperateError::NoTopic {
-                mirror: self.mirror.to_owned(),
-                patterns: selection.texts(),
-            });
+        if self.change == Change::Start && outcome.is_empty() {
+            return Err(self.no_topic());
         }
         Ok(outcome)
     }
 
-    /// Deletes the mirror.
-    pub(super) async fn delete(&self) -> Result<bool, OperateError> {
-        let server = Server::connect(self.server).await?;
-        let request = DeleteClusterMirrorRequest {
-            mirror_name: Arc::from(self.mirror),
-            state_validation_offset: -1,
-            dry_run: self.dry_run,
-        };
-        let answer = server.call(&request).await?;
-        let what = format!("mirror {}", self.mirror);
-        let done = if self.dry_run {
-            "would be deleted"
-        } else {
-            "deleted"
-        };
-        match answer.error_code.ok() {
-            Ok(()) => say(&mut host::stdout(), &format!("{what}: {done}")).map(|()| true),
-            Err(code) => Err(OperateError::Refused {
-                what,
-                code,
-                message: answer.error_message,
-            }),
+    fn no_topic(&self) -> OperateError {
+        OperateError::NoTopic {
+            mirror: self.mirror.to_owned(),
+            patterns: self.selection.texts(),
         }
     }
 
-    /// The error of the call as a whole. The first error of a topic stands in the same field.
-    pub(super) fn accepted_as_a_whole(&self, outcome: &Outcome) -> Result<(), OperateError> {
-        let mut codes = outcome.topics.iter().map(|topic| topic.error_code);
-        if outcome.code.is_none() || codes.any(|code| code == outcome.code) {
-            return Ok(());
+    /// Prints that the command changes no topic. Fails if no topic matches.
+    pub(super) fn nothing_to_do(&self, resolved: &Resolved) -> Result<bool, OperateError> {
+        if resolved.left_out.is_empty() {
+            return Err(self.no_topic());
         }
-        Err(OperateError::Refused {
-            what: format!("mirror {}", self.mirror),
-            code: outcome.code,
-            message: outcome.message.clone(),
-        })
+        let (mirror, effect) = (self.mirror, self.change.effect(true));
+        let found = counted(resolved.left_out.len(), "topic");
+        let line =
+            format!("mirror {mirror}: nothing to do: {found} found, none of them {effect}\n");
+        write(host::stdout(), &line).map(|()| true)
     }
 
     /// Prints one line for each topic and a summary; true if no topic was refused.
-    pub(super) fn tell(
-        &self,
-        outcome: Outcome,
-        doing: &str,
-        would: &str,
-        then: &str,
-    ) -> Result<bool, OperateError> {
-        let what = format!("mirror {}", self.mirror);
-        self.accepted_as_a_whole(&outcome)?;
-        let done = if self.dry_run { would } else { doing };
-        let mut stdout = host::stdout();
-        let mut refused = 0_usize;
-        for topic in &outcome.topics {
-            let line = if topic.error_code.is_none() {
-                format!("{}: {done}", topic.name)
-            } else {
-                refused = refused.saturating_add(1);
-                let words = refusal(topic.error_code, topic.error_message.as_deref());
-                format!("{}: REFUSED: {words}", topic.name)
-            };
-            say(&mut stdout, &line)?;
-        }
-        let good = outcome.topics.len().saturating_sub(refused);
-        let mut line = format!("{what}: {} {done}", topics_of(good));
+    pub(super) fn print(&self, outcome: &Outcome) -> Result<bool, OperateError> {
+        let good = outcome.accepted_count(self.mirror)?;
+        let refused = outcome.topics.len().saturating_sub(good);
+        let (mirror, effect) = (self.mirror, self.change.effect(self.dry_run));
+        let lines = outcome.topics.iter().map(|topic| {
+            if topic.error_code.is_none() {
+                return format!("{}: {effect}\n", topic.name);
+            }
+            let message = refusal(topic.error_code, topic.error_message.as_deref());
+            format!("{}: REFUSED: {message}\n", topic.name)
+        });
+        let mut text: String = lines.collect();
+        text.push_str(&format!(
+            "mirror {mirror}: {} {effect}",
+            counted(good, "topic")
+        ));
         if refused > 0 {
-            line.push_str(&format!(", {refused} refused"));
+            text.push_str(&format!(", {refused} refused"));
         }
         if self.dry_run {
-            line.push_str(" (dry run, nothing was changed)");
-        } else if good > 0 {
-            line.push_str(then);
+            text.push_str(" (dry run, nothing was changed)");
+        } else if good > 0 && self.change == Change::Stop {
+            text.push_str("; topics are writable when truemirror describe shows STOPPED");
         }
-        say(&mut stdout, &line)?;
-        Ok(refused == 0)
+        write(host::stdout(), &(text + "\n")).map(|()| refused == 0)
     }
 }
 
 /// Asks for the word "yes": a stray return key must not confirm.
 pub(super) fn confirm(question: &str) -> Result<(), OperateError> {
-    let mut stderr = host::stderr();
-    let asked = stderr
-        .write_all(question.as_bytes())
-        .and_then(|()| stderr.flush());
-    asked.map_err(OperateError::Output)?;
-    let mut answer = String::new();
-    let read = io::stdin().lock().read_line(&mut answer);
-    match read.is_ok() && answer.trim().eq_ignore_ascii_case("yes") {
+    write(host::stderr(), question)?;
+    let mut line = String::new();
+    let read = io::stdin().lock().read_line(&mut line);
+    match read.is_ok() && line.trim().eq_ignore_ascii_case("yes") {
         true => Ok(()),
         false => Err(OperateError::Declined),
     }
 }
 
-fn topics_of(count: usize) -> String {
-    format!("{count} topic{}", if count == 1 { "" } else { "s" })
-}
-
-pub(super) fn say(to: &mut impl Write, line: &str) -> Result<(), OperateError> {
-    writeln!(to, "{line}").map_err(OperateError::Output)
+/// Writes and flushes `text`.
+pub(super) fn write(mut to: impl Write, text: &str) -> Result<(), OperateError> {
+    let written = to.write_all(text.as_bytes()).and_then(|()| to.flush());
+    written.map_err(OperateError::Output)
 }
 
 #[cfg(test)]
@@ -382,9 +263,9 @@ mod tests {
                     ..DescribedMirrorTopic::default()
                 };
                 let found = [Change::Pause, Change::Resume, Change::Stop]
-                    .map(|change| change.useful(&topic));
+                    .map(|change| change.applies_to(&topic));
                 assert_eq!(found, useful, "{desired} {state}");
-                assert_eq!(Change::Recover.useful(&topic), state == Failed);
+                assert_eq!(Change::Recover.applies_to(&topic), state == Failed);
             }
         }
     }

@@ -7,9 +7,10 @@ use std::time::Duration;
 
 use clap::Args;
 
-use super::members::{Gathered, find, gather, merge, refused};
+use super::members::{find, gather, merge};
 use super::server::{OperateError, Server, ServerArgs, duration};
-use super::show::{restored, state_of, table, time};
+use super::show::{restored, state_of, time};
+use crate::cli::output::plain_table;
 use crate::cli::selection::Selection;
 use crate::domain::failover::forecast::{Count, StopTime};
 use crate::domain::state_topic::state::PartitionState;
@@ -27,16 +28,6 @@ pub struct LimitArgs {
     /// With --dry-run: exit with 3 if a failover now would lose records of a longer time, or if the time is unknown
     #[arg(long, value_name = "DURATION", value_parser = duration, requires = "dry_run")]
     pub max_lag: Option<Duration>,
-}
-
-impl LimitArgs {
-    /// Without a forecast, every limit counts as exceeded.
-    pub(super) fn unknown(&self) -> Result<(), OperateError> {
-        match (self.max_loss, self.max_lag) {
-            (None, None) => Ok(()),
-            _ => Err(OperateError::AboveLimit("the loss is unknown".to_owned())),
-        }
-    }
 }
 
 /// What a failover would lose of one topic.
@@ -61,32 +52,40 @@ pub(super) struct Losses<'f> {
     forecast: Option<&'f MirrorForecast>,
 }
 
-/// The answers behind a forecast.
+/// A mirror as all processes describe it, and the server's forecast.
 #[derive(Debug)]
-pub(super) struct Answers {
-    gathered: Gathered,
+pub(super) struct Forecast {
+    mirror: DescribedMirror,
     forecast: Option<MirrorForecast>,
 }
 
-/// Asks the server for a forecast, and all processes for the lag of their partitions.
-pub(super) async fn ask(args: &ServerArgs, mirror: &str) -> Result<Answers, OperateError> {
+/// Requests a forecast from the server, and the lag of their partitions from all processes. Fails if `selection` matches no topic.
+pub(super) async fn fetch(
+    args: &ServerArgs,
+    name: &str,
+    selection: &Selection,
+) -> Result<Forecast, OperateError> {
     let request = DescribeClusterMirrorsRequest {
-        mirror_names: vec![Arc::from(mirror)],
+        mirror_names: vec![Arc::from(name)],
         forecast: true,
         ..DescribeClusterMirrorsRequest::default()
     };
-    let asked = async {
-        let server = Server::connect(args).await?;
-        server.call(&request).await
-    };
-    let (answer, mut gathered) = tokio::try_join!(asked, gather(args, Some(mirror)))?;
-    refused(&answer)?;
-    let mut forecasts = answer.forecasts.into_iter();
-    let forecast = forecasts.find(|one| *one.mirror_name == *mirror);
+    let call = async { Server::connect(args).await?.describe(&request).await };
+    let (response, mut gathered) = tokio::try_join!(call, gather(args, Some(name)))?;
+    let mut forecasts = response.forecasts.into_iter();
+    let forecast = forecasts.find(|one| *one.mirror_name == *name);
     if let Some(forecast) = &forecast {
         gathered.mirrors = merge(vec![gathered.mirrors, vec![listed(forecast)]]);
     }
-    Ok(Answers { gathered, forecast })
+    let mirror = find(&gathered, name)?.clone();
+    let mut topics = mirror.topics.iter();
+    if !topics.any(|topic| selection.means(&topic.topic_name)) {
+        return Err(OperateError::NoTopic {
+            mirror: name.to_owned(),
+            patterns: selection.texts(),
+        });
+    }
+    Ok(Forecast { mirror, forecast })
 }
 
 /// The partitions of a forecast, without states. The processes do not describe the newest partitions of the source yet.
@@ -132,26 +131,12 @@ pub(super) fn halted(topic: &DescribedMirrorTopic, missing: impl Fn(i32) -> Coun
     lines
 }
 
-impl Answers {
+impl Forecast {
     /// The losses of the topics in `selection` that are not stopped.
-    pub(super) fn losses(
-        &self,
-        mirror: &str,
-        selection: &Selection,
-    ) -> Result<Losses<'_>, OperateError> {
-        let mirror = find(&self.gathered, mirror)?;
-        let mut topics = mirror.topics.iter();
-        if !topics.any(|topic| selection.means(&topic.topic_name)) {
-            return Err(OperateError::NoTopic {
-                mirror: mirror.mirror_name.to_string(),
-                patterns: selection.texts(),
-            });
-        }
+    pub(super) fn losses(&self, selection: &Selection) -> Losses<'_> {
         let forecast = self.forecast.as_ref();
-        Ok(Losses {
-            rows: rows(mirror, forecast, |topic| selection.means(topic)),
-            forecast,
-        })
+        let rows = rows(&self.mirror, forecast, |topic| selection.means(topic));
+        Losses { rows, forecast }
     }
 }
 
@@ -285,7 +270,7 @@ impl Losses<'_> {
             return String::new();
         }
         let header = ["TOPIC", "MISSING-RECORDS", "SECONDS", "OPEN-TRANSACTIONS"];
-        let mut table = table(&header, &[1, 2, 3]);
+        let mut table = plain_table(&header, &[1, 2, 3]);
         let transactions = |open: Option<usize>| or_unknown(open.map(|open| open.to_string()));
         for row in &self.rows {
             table.add_row([
@@ -295,16 +280,12 @@ impl Losses<'_> {
                 transactions(row.open.as_ref().map(Vec::len)),
             ]);
         }
-        let all: Option<Vec<usize>> = self
-            .rows
-            .iter()
-            .map(|row| row.open.as_ref().map(Vec::len))
-            .collect();
+        let open = self.rows.iter().map(|row| row.open.as_ref().map(Vec::len));
         table.add_row([
             "total".to_owned(),
             self.records().to_string(),
             seconds(self.lag()),
-            transactions(all.map(|all| all.into_iter().sum())),
+            transactions(open.sum()),
         ]);
         let mut lines = vec![
             String::new(),

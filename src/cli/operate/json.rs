@@ -9,6 +9,7 @@ use super::list::Summary;
 use super::removals::is_known;
 use super::show::{Row, time, wanted};
 use super::words::refusal;
+use crate::cli::output::to_json;
 use crate::domain::records::verification::fraction;
 use crate::wire::mirror_rpc::{
     DescribedMirrorJob, MirrorRemovals, MirrorTopicResult, TopicRemoval,
@@ -114,7 +115,7 @@ fn job(job: &DescribedMirrorJob) -> JobJson<'_> {
 }
 
 /// Partitions as an indented array with a final line feed.
-pub(super) fn partitions(rows: &[Row<'_>]) -> Result<Vec<u8>, serde_json::Error> {
+pub(super) fn partitions(rows: &[Row<'_>]) -> String {
     let rows = rows.iter().map(|row| {
         let partition = row.partition;
         PartitionJson {
@@ -149,11 +150,11 @@ pub(super) fn partitions(rows: &[Row<'_>]) -> Result<Vec<u8>, serde_json::Error>
             jobs: row.mirror.jobs.iter().map(job).collect(),
         }
     });
-    lines(&rows.collect::<Vec<_>>())
+    to_json(&rows.collect::<Vec<_>>()) + "\n"
 }
 
 /// Mirrors as an indented array with a final line feed.
-pub(super) fn mirrors(mirrors: &[Summary]) -> Result<Vec<u8>, serde_json::Error> {
+pub(super) fn mirrors(mirrors: &[Summary]) -> String {
     let mirrors = mirrors.iter().map(|Summary { mirror, states }| MirrorJson {
         mirror: &mirror.mirror_name,
         topics: mirror.topic_count,
@@ -166,7 +167,7 @@ pub(super) fn mirrors(mirrors: &[Summary]) -> Result<Vec<u8>, serde_json::Error>
             .map(|(state, count)| (state.name(), *count))
             .collect(),
     });
-    lines(&mirrors.collect::<Vec<_>>())
+    to_json(&mirrors.collect::<Vec<_>>()) + "\n"
 }
 
 /// The topics of a `start`, `resume` or `recover`, as an indented array with a final line feed.
@@ -175,7 +176,7 @@ pub(super) fn changes(
     dry_run: bool,
     topics: &[MirrorTopicResult],
     removals: &MirrorRemovals,
-) -> Result<Vec<u8>, serde_json::Error> {
+) -> String {
     let topics = topics.iter().map(|topic| {
         let is_refused = !topic.error_code.is_none();
         let found = removals
@@ -193,7 +194,7 @@ pub(super) fn changes(
                 .map(|found| removal(found, removals.rescue)),
         }
     });
-    lines(&topics.collect::<Vec<_>>())
+    to_json(&topics.collect::<Vec<_>>()) + "\n"
 }
 
 fn removal(topic: &TopicRemoval, rescue: bool) -> RemovalJson<'_> {
@@ -217,10 +218,4 @@ fn removal(topic: &TopicRemoval, rescue: bool) -> RemovalJson<'_> {
         partitions: cuts.collect(),
         obstacles: topic.obstacles.iter().map(|words| &**words).collect(),
     }
-}
-
-fn lines(document: &impl Serialize) -> Result<Vec<u8>, serde_json::Error> {
-    let mut bytes = serde_json::to_vec_pretty(document)?;
-    bytes.push(b'\n');
-    Ok(bytes)
 }

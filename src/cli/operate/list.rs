@@ -1,8 +1,7 @@
 //! The output of `list`: the mirrors, with the number of their topics in each state. Must not send requests.
 
-use std::fmt::Write;
-
-use super::show::{state_of, table};
+use super::show::state_of;
+use crate::cli::output::plain_table;
 use crate::domain::state_topic::state::PartitionState;
 use crate::wire::mirror_rpc::{DescribedMirror, DescribedMirrorTopic, ListedMirror};
 
@@ -59,13 +58,7 @@ pub(super) fn in_rows(mirrors: &[Summary]) -> String {
     if mirrors.is_empty() {
         return "No mirrors found\n".to_owned();
     }
-    let or_dash = |text: &str| {
-        if text.is_empty() {
-            "-".to_owned()
-        } else {
-            text.to_owned()
-        }
-    };
+    let or_dash = |text: &str| if text.is_empty() { "-" } else { text }.to_owned();
     let header = [
         "MIRROR",
         "TOPICS",
@@ -73,19 +66,15 @@ pub(super) fn in_rows(mirrors: &[Summary]) -> String {
         "SOURCE-CLUSTER-ID",
         "SOURCE-BOOTSTRAP-SERVER",
     ];
-    let mut table = table(&header, &[1]);
+    let mut table = plain_table(&header, &[1]);
     for Summary { mirror, states } in mirrors {
-        let mut words = String::new();
-        for (state, count) in states {
-            let comma = if words.is_empty() { "" } else { ", " };
-            // Writing to a String cannot fail.
-            write!(words, "{comma}{count} {state}").ok();
-        }
+        let counts = states.iter().map(|(state, n)| format!("{n} {state}"));
+        let counts: Vec<String> = counts.collect();
         let topics: usize = states.iter().map(|(_, count)| count).sum();
         table.add_row([
             mirror.mirror_name.to_string(),
             topics.to_string(),
-            or_dash(&words),
+            or_dash(&counts.join(", ")),
             or_dash(&mirror.source_cluster_id),
             or_dash(&mirror.source_bootstrap),
         ]);

@@ -7,9 +7,8 @@ use std::time::Duration;
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 
-use super::server::{OperateError, Server, ServerArgs, secured};
+use super::server::{OperateError, Server, ServerArgs, accepted, secured};
 use crate::kafka::connect::Address;
-use crate::kafka::dial::Secured;
 use crate::wire::error_code::ErrorCode;
 use crate::wire::mirror_rpc::{
     DescribeClusterMirrorsRequest, DescribeClusterMirrorsResponse, DescribedMirror,
@@ -49,29 +48,25 @@ pub(super) async fn gather(
     };
     let secured = secured(args)?;
     let server = Server::connect_to(&args.server, &secured, args.timeout).await?;
-    let first = server.call(&request).await?;
-    refused(&first)?;
+    let first = server.describe(&request).await?;
     let timeout = args.timeout.min(MEMBER_TIMEOUT);
-    let mut asking: FuturesUnordered<_> = first
-        .members
-        .iter()
-        .filter(|member| !is_first(member, &first, &args.server))
-        .map(async |member| (member, ask(member, &secured, &request, timeout).await))
+    let others = first.members.iter();
+    let others = others.filter(|member| !is_first(member, &first, &args.server));
+    let describe = async |member| {
+        let server = Server::connect_to(&address_of(member), &secured, timeout).await?;
+        server.describe(&request).await
+    };
+    let mut pending: FuturesUnordered<_> = others
+        .map(async |member| (member, describe(member).await))
         .collect();
     let mut answers = vec![first.mirrors.clone()];
     let mut silent = Vec::new();
-    while let Some((member, answer)) = asking.next().await {
+    while let Some((member, answer)) = pending.next().await {
         match answer {
             Ok(answer) => answers.push(answer.mirrors),
             Err(error) => silent.push(Silent {
                 member: member.clone(),
-                // The lines after the first are advice about --server.
-                why: error
-                    .to_string()
-                    .lines()
-                    .next()
-                    .unwrap_or_default()
-                    .to_owned(),
+                why: error.first_line(),
             }),
         }
     }
@@ -104,30 +99,6 @@ pub(super) fn address_of(member: &MirrorMember) -> Address {
         // Port 0 refuses the connection.
         port: u16::try_from(member.port).unwrap_or(0),
     }
-}
-
-async fn ask(
-    member: &MirrorMember,
-    secured: &Secured,
-    request: &DescribeClusterMirrorsRequest,
-    timeout: Duration,
-) -> Result<DescribeClusterMirrorsResponse, OperateError> {
-    let server = Server::connect_to(&address_of(member), secured, timeout).await?;
-    let answer = server.call(request).await?;
-    refused(&answer)?;
-    Ok(answer)
-}
-
-/// The error of an answer as a whole.
-pub(super) fn refused(answer: &DescribeClusterMirrorsResponse) -> Result<(), OperateError> {
-    answer
-        .error_code
-        .ok()
-        .map_err(|code| OperateError::Refused {
-            what: "describe".to_owned(),
-            code,
-            message: answer.error_message.clone(),
-        })
 }
 
 /// A mirror, its topics by name, and their partitions by index.
@@ -223,21 +194,16 @@ pub(super) fn find<'g>(
     gathered: &'g Gathered,
     mirror: &str,
 ) -> Result<&'g DescribedMirror, OperateError> {
-    let refused = |code, message| OperateError::Refused {
-        what: format!("mirror {mirror}"),
-        code,
-        message,
-    };
+    let what = format!("mirror {mirror}");
     let mut mirrors = gathered.mirrors.iter();
-    let found = mirrors
-        .find(|found| *found.mirror_name == *mirror)
-        .ok_or_else(|| refused(ErrorCode::UNKNOWN_CLUSTER_MIRROR, None))?;
-    let message = found.error_message.clone();
-    found
-        .error_code
-        .ok()
-        .map_err(|code| refused(code, message))?;
-    Ok(found)
+    let Some(found) = mirrors.find(|found| *found.mirror_name == *mirror) else {
+        return Err(OperateError::Refused {
+            what,
+            code: ErrorCode::UNKNOWN_CLUSTER_MIRROR,
+            message: None,
+        });
+    };
+    accepted(&what, found.error_code, found.error_message.as_ref()).map(|()| found)
 }
 
 #[cfg(test)]

@@ -1,8 +1,8 @@
 //! The operator's commands: they show and change mirrors through the listener of a running truemirror. Must not need a
 //! configuration, and not decide what is allowed.
 
-mod announced;
 mod change;
+mod confirmation;
 mod forecast;
 mod json;
 mod list;
@@ -14,23 +14,26 @@ mod stop;
 mod topics;
 mod words;
 
-use std::io::{self, IsTerminal, Write};
+use std::io::{self, IsTerminal};
 use std::time::Duration;
 
 use clap::Args;
 use tokio::time::sleep;
 
-pub use self::announced::RemovalArgs;
-use self::change::{Change, Order};
+use self::change::{Change, TopicCommand, write};
+pub use self::confirmation::RemovalFlags;
 pub use self::forecast::LimitArgs;
-use self::members::{find, gather, refused};
-use self::server::Server;
+use self::members::{find, gather};
 pub use self::server::{OperateError, ServerArgs};
+use self::server::{Server, accepted};
 pub use self::topics::TopicArgs;
 use crate::cli::selection::{Selection, topic_list};
 use crate::config::NamePatterns;
 use crate::host;
-use crate::wire::mirror_rpc::{DescribeClusterMirrorsRequest, ListClusterMirrorsRequest};
+use crate::wire::mirror_rpc::{
+    DeleteClusterMirrorRequest, DescribeClusterMirrorsRequest, ListClusterMirrorsRequest,
+    MirrorAnswer,
+};
 
 /// Pause between two refreshes of `describe --watch`.
 const WATCH_INTERVAL: Duration = Duration::from_secs(2);
@@ -83,7 +86,7 @@ pub struct MirrorArgs {
     pub dry_run: bool,
 }
 
-/// The topics to change; all arguments of `pause`.
+/// Arguments of `pause`, `resume` and `recover`.
 #[derive(Debug, Args)]
 pub struct ChangeArgs {
     /// The mirror.
@@ -94,26 +97,12 @@ pub struct ChangeArgs {
     pub topics: TopicArgs,
 }
 
-/// Arguments of `resume` and `recover`.
-#[derive(Debug, Args)]
-pub struct GoOnArgs {
-    /// The topics.
-    #[command(flatten)]
-    pub change: ChangeArgs,
-    /// Confirmation and output.
-    #[command(flatten)]
-    pub removal: RemovalArgs,
-}
-
 /// Arguments of `start`.
 #[derive(Debug, Args)]
 pub struct StartArgs {
     /// The topics to start.
     #[command(flatten)]
     pub change: ChangeArgs,
-    /// Confirmation and output.
-    #[command(flatten)]
-    pub removal: RemovalArgs,
     /// Always refused: exclude topics with mirror.topics.exclude in the configuration
     #[arg(long, hide = true, value_name = "LIST", value_delimiter = ',', value_parser = one_pattern)]
     pub exclude: Vec<String>,
@@ -155,26 +144,14 @@ pub async fn list(args: &ListArgs) -> Result<bool, OperateError> {
         include_topic_names: args.json,
     };
     let listed = server.call(&request).await?;
-    listed
-        .error_code
-        .ok()
-        .map_err(|code| OperateError::Refused {
-            what: "list".to_owned(),
-            code,
-            message: listed.error_message.clone(),
-        })?;
-    let described = server
-        .call(&DescribeClusterMirrorsRequest::default())
-        .await?;
-    refused(&described)?;
-    let mirrors = list::summaries(listed.mirrors, &described.mirrors);
-    let shown = if args.json {
-        json::mirrors(&mirrors).map_err(|error| OperateError::Output(error.into()))?
-    } else {
-        list::in_rows(&mirrors).into_bytes()
+    accepted("list", listed.error_code, listed.error_message())?;
+    let request = DescribeClusterMirrorsRequest::default();
+    let mirrors = list::summaries(listed.mirrors, &server.describe(&request).await?.mirrors);
+    let text = match args.json {
+        true => json::mirrors(&mirrors),
+        false => list::in_rows(&mirrors),
     };
-    print(&shown)?;
-    Ok(true)
+    write(host::stdout(), &text).map(|()| true)
 }
 
 /// Prints the partitions, with `--watch` until interrupted.
@@ -183,30 +160,21 @@ pub async fn list(args: &ListArgs) -> Result<bool, OperateError> {
 /// See [`OperateError`].
 pub async fn describe(args: &DescribeArgs) -> Result<bool, OperateError> {
     if !args.watch {
-        let shown = picture(args).await?;
-        return print(&shown).map(|()| true);
+        let text = description(args).await?;
+        return write(host::stdout(), &text).map(|()| true);
     }
-    let clear = io::stdout().is_terminal();
+    // ECMA-48: move the cursor home and erase the screen.
+    let clear = io::stdout().is_terminal().then_some("\x1b[H\x1b[2J");
+    let clear = clear.unwrap_or_default();
     // Created once, so that an interrupt between two refreshes is not lost.
     let mut interrupted = std::pin::pin!(tokio::signal::ctrl_c());
     loop {
-        let mut shown = if clear {
-            // ECMA-48: move the cursor home and erase the screen.
-            b"\x1b[H\x1b[2J".to_vec()
-        } else {
-            Vec::new()
-        };
-        let looked = tokio::select! {
-            looked = picture(args) => looked,
+        let text = tokio::select! {
+            // After an error the server may respond again at the next refresh.
+            text = description(args) => text.unwrap_or_else(|error| format!("{error}\n")),
             _ = &mut interrupted => return Ok(true),
         };
-        match looked {
-            Ok(picture) => shown.extend(picture),
-            // The server may answer again at the next refresh.
-            Err(error) => shown.extend(format!("{error}\n").into_bytes()),
-        }
-        shown.push(b'\n');
-        print(&shown)?;
+        write(host::stdout(), &format!("{clear}{text}\n"))?;
         tokio::select! {
             () = sleep(WATCH_INTERVAL) => {}
             _ = &mut interrupted => return Ok(true),
@@ -214,7 +182,7 @@ pub async fn describe(args: &DescribeArgs) -> Result<bool, OperateError> {
     }
 }
 
-async fn picture(args: &DescribeArgs) -> Result<Vec<u8>, OperateError> {
+async fn description(args: &DescribeArgs) -> Result<String, OperateError> {
     let gathered = gather(&args.server, args.mirror.as_deref()).await?;
     if let Some(mirror) = &args.mirror {
         find(&gathered, mirror)?;
@@ -224,60 +192,45 @@ async fn picture(args: &DescribeArgs) -> Result<Vec<u8>, OperateError> {
     if args.json {
         for silent in &gathered.silent {
             // Standard output has only JSON.
-            writeln!(host::stderr(), "{}", show::unanswered(silent)).ok();
+            write(host::stderr(), &show::unanswered(silent)).ok();
         }
-        return json::partitions(&rows).map_err(|error| OperateError::Output(error.into()));
+        return Ok(json::partitions(&rows));
     }
-    let shown = if args.failed {
-        show::failed(&gathered, &rows)
-    } else {
-        show::described(&gathered, &rows)
-    };
-    Ok(shown.into_bytes())
-}
-
-fn print(bytes: &[u8]) -> Result<(), OperateError> {
-    let mut stdout = host::stdout();
-    stdout
-        .write_all(bytes)
-        .and_then(|()| stdout.flush())
-        .map_err(OperateError::Output)
-}
-
-impl MirrorArgs {
-    fn order(&self) -> Order<'_> {
-        Order {
-            server: &self.server,
-            mirror: &self.mirror,
-            dry_run: self.dry_run,
-        }
-    }
+    Ok(match args.failed {
+        true => show::failed(&gathered, &rows),
+        false => show::described(&gathered, &rows),
+    })
 }
 
 impl ChangeArgs {
-    fn selection(&self) -> Selection {
-        Selection::new(&self.topics.topics, self.topics.all)
+    fn prepare(&self, change: Change) -> TopicCommand<'_> {
+        TopicCommand {
+            server: &self.of.server,
+            mirror: &self.of.mirror,
+            dry_run: self.of.dry_run,
+            change,
+            selection: Selection::new(&self.topics.topics, self.topics.all),
+            exclude: &[],
+        }
     }
 }
 
-impl GoOnArgs {
-    async fn go_on(&self, change: Change) -> Result<bool, OperateError> {
-        let (order, selection) = (self.change.of.order(), self.change.selection());
-        order.go_on(change, &selection, self.removal).await
-    }
+/// [`start_with`] without flags.
+///
+/// # Errors
+/// See [`OperateError`].
+pub async fn start(args: &StartArgs) -> Result<bool, OperateError> {
+    start_with(args, RemovalFlags::default()).await
 }
 
 /// Starts topics. True if no topic was refused.
 ///
 /// # Errors
 /// See [`OperateError`].
-pub async fn start(args: &StartArgs) -> Result<bool, OperateError> {
-    let selection = args.change.selection();
-    args.change
-        .of
-        .order()
-        .start(&selection, &args.exclude, args.removal)
-        .await
+pub async fn start_with(args: &StartArgs, flags: RemovalFlags) -> Result<bool, OperateError> {
+    let mut command = args.change.prepare(Change::Start);
+    command.exclude = &args.exclude;
+    command.run_confirmed(flags).await
 }
 
 /// Pauses topics. True if no topic was refused.
@@ -285,18 +238,28 @@ pub async fn start(args: &StartArgs) -> Result<bool, OperateError> {
 /// # Errors
 /// See [`OperateError`].
 pub async fn pause(args: &ChangeArgs) -> Result<bool, OperateError> {
-    args.of
-        .order()
-        .change(Change::Pause, &args.selection())
-        .await
+    let command = args.prepare(Change::Pause);
+    let (resolved, _) = command.resolve().await?;
+    if resolved.topics.is_empty() {
+        return command.nothing_to_do(&resolved);
+    }
+    command.print(&command.send(&resolved.topics, command.dry_run).await?)
+}
+
+/// [`resume_with`] without flags.
+///
+/// # Errors
+/// See [`OperateError`].
+pub async fn resume(args: &ChangeArgs) -> Result<bool, OperateError> {
+    resume_with(args, RemovalFlags::default()).await
 }
 
 /// Resumes paused topics. True if no topic was refused.
 ///
 /// # Errors
 /// See [`OperateError`].
-pub async fn resume(args: &GoOnArgs) -> Result<bool, OperateError> {
-    args.go_on(Change::Resume).await
+pub async fn resume_with(args: &ChangeArgs, flags: RemovalFlags) -> Result<bool, OperateError> {
+    args.prepare(Change::Resume).run_confirmed(flags).await
 }
 
 /// Stops topics, after a confirmation. A dry run also shows what a failover would lose if the source died now. True if no topic was
@@ -305,42 +268,28 @@ pub async fn resume(args: &GoOnArgs) -> Result<bool, OperateError> {
 /// # Errors
 /// See [`OperateError`].
 pub async fn stop(args: &StopArgs) -> Result<bool, OperateError> {
-    let MirrorArgs {
-        server,
-        mirror,
-        dry_run,
-    } = &args.change.of;
-    let selection = args.change.selection();
-    let accepted = args.change.of.order().stop(&selection, args.yes).await?;
-    if !accepted || !dry_run {
-        return Ok(accepted);
+    let command = args.change.prepare(Change::Stop);
+    let all_accepted = command.stop(args.yes).await?;
+    if all_accepted && command.dry_run {
+        command.check_forecast(&args.limits).await?;
     }
-    let answers = forecast::ask(server, mirror).await;
-    let losses = answers.as_ref().map_err(ToString::to_string);
-    let losses = losses.and_then(|answers| {
-        let losses = answers.losses(mirror, &selection);
-        losses.map_err(|error| error.to_string())
-    });
-    match losses {
-        Ok(losses) => {
-            print(losses.text().as_bytes())?;
-            losses.judge(&args.limits)?;
-        }
-        Err(reason) => {
-            // The exit code has the result if standard error is closed.
-            writeln!(host::stderr(), "no forecast of a failover: {reason}").ok();
-            args.limits.unknown()?;
-        }
-    }
-    Ok(true)
+    Ok(all_accepted)
+}
+
+/// [`recover_with`] without flags.
+///
+/// # Errors
+/// See [`OperateError`].
+pub async fn recover(args: &ChangeArgs) -> Result<bool, OperateError> {
+    recover_with(args, RemovalFlags::default()).await
 }
 
 /// Retries FAILED partitions. True if no topic was refused.
 ///
 /// # Errors
 /// See [`OperateError`].
-pub async fn recover(args: &GoOnArgs) -> Result<bool, OperateError> {
-    args.go_on(Change::Recover).await
+pub async fn recover_with(args: &ChangeArgs, flags: RemovalFlags) -> Result<bool, OperateError> {
+    args.prepare(Change::Recover).run_confirmed(flags).await
 }
 
 /// Deletes a mirror. True if the mirror is deleted.
@@ -348,5 +297,16 @@ pub async fn recover(args: &GoOnArgs) -> Result<bool, OperateError> {
 /// # Errors
 /// See [`OperateError`].
 pub async fn delete(args: &DeleteArgs) -> Result<bool, OperateError> {
-    args.of.order().delete().await
+    let (mirror, dry_run) = (args.of.mirror.as_str(), args.of.dry_run);
+    let request = DeleteClusterMirrorRequest {
+        mirror_name: mirror.into(),
+        state_validation_offset: -1,
+        dry_run,
+    };
+    let server = Server::connect(&args.of.server).await?;
+    let response = server.call(&request).await?;
+    let what = format!("mirror {mirror}");
+    accepted(&what, response.error_code, response.error_message())?;
+    let would_be = if dry_run { "would be " } else { "" };
+    write(host::stdout(), &format!("{what}: {would_be}deleted\n")).map(|()| true)
 }

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::members::{address_of, refused};
+use super::members::address_of;
 use super::server::{OperateError, Server, ServerArgs};
 use crate::wire::mirror_rpc::{
     DescribeClusterMirrorsRequest, DescribeClusterMirrorsResponse, MirrorRemovals, RemovalQuery,
@@ -18,7 +18,6 @@ const AT_ONCE: usize = 50;
 const LONGEST: Duration = Duration::from_secs(25);
 
 /// A process that has the mirror, and whose policy removes records.
-#[derive(Debug)]
 pub(super) struct Previewer {
     server: Server,
     query: RemovalQuery,
@@ -34,9 +33,7 @@ async fn ask(
         removal_queries: vec![query],
         ..DescribeClusterMirrorsRequest::default()
     };
-    let response = server.call(&request).await?;
-    refused(&response)?;
-    Ok(response)
+    server.describe(&request).await
 }
 
 impl Previewer {
@@ -114,11 +111,8 @@ impl Previewer {
             topic_names: topics.to_vec(),
             ..self.query.clone()
         };
-        // The further lines of an error are advice about commands that change something.
-        let first_line = |error: OperateError| {
-            Arc::<str>::from(error.to_string().lines().next().unwrap_or_default())
-        };
-        let mut response = ask(&self.server, query).await.map_err(first_line)?;
+        let response = ask(&self.server, query).await;
+        let mut response = response.map_err(|error| Arc::<str>::from(error.first_line()))?;
         let found = response.removals.pop().map(|found| found.topics);
         found.ok_or_else(|| "the process does not have the mirror any more".into())
     }

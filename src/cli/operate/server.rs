@@ -1,6 +1,5 @@
 //! Calls one listener, and explains why it does not answer. Must not know the calls.
 
-use std::fmt;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,7 +16,9 @@ use crate::kafka::connection::{Connection, RequestError};
 use crate::kafka::dial::Secured;
 use crate::kafka::peer::connect;
 use crate::wire::error_code::ErrorCode;
-use crate::wire::mirror_rpc::MirrorAnswer;
+use crate::wire::mirror_rpc::{
+    DescribeClusterMirrorsRequest, DescribeClusterMirrorsResponse, MirrorAnswer,
+};
 use crate::wire::schema::Request;
 
 /// The listener to call.
@@ -139,6 +140,25 @@ impl OperateError {
     pub const fn is_usage(&self) -> bool {
         matches!(self, Self::NoConsent)
     }
+
+    /// The message without its further lines, which are advice about `--server` or about commands that change something.
+    pub(super) fn first_line(&self) -> String {
+        let message = self.to_string();
+        message.lines().next().unwrap_or_default().to_owned()
+    }
+}
+
+/// Fails if `code` is an error. `what` names the command or the mirror.
+pub(super) fn accepted(
+    what: &str,
+    code: ErrorCode,
+    message: Option<&Arc<str>>,
+) -> Result<(), OperateError> {
+    code.ok().map_err(|code| OperateError::Refused {
+        what: what.to_owned(),
+        code,
+        message: message.cloned(),
+    })
 }
 
 /// A connection to one listener.
@@ -146,13 +166,6 @@ pub(super) struct Server {
     address: Address,
     connection: Connection,
     timeout: Duration,
-    _tasks: TaskTracker,
-}
-
-impl fmt::Debug for Server {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_tuple("Server").field(&self.address).finish()
-    }
 }
 
 /// TLS and login of the command line.
@@ -191,8 +204,17 @@ impl Server {
             address: address.clone(),
             connection,
             timeout,
-            _tasks: tasks,
         })
+    }
+
+    /// Sends DescribeClusterMirrors. Fails if the server refuses the whole request.
+    pub(super) async fn describe(
+        &self,
+        request: &DescribeClusterMirrorsRequest,
+    ) -> Result<DescribeClusterMirrorsResponse, OperateError> {
+        let response = self.call(request).await?;
+        accepted("describe", response.error_code, response.error_message())?;
+        Ok(response)
     }
 
     /// The answer, also if it is an error. Retries until the time limit while the coordinator moves or loads.
@@ -204,15 +226,12 @@ impl Server {
         loop {
             let left = deadline.saturating_duration_since(Instant::now());
             let answer = self.connection.call(request, left).await;
-            let answer = answer.map_err(|source| match source {
-                RequestError::UnsupportedVersion(_) => OperateError::NotOurs {
-                    server: self.address.clone(),
-                    source,
-                },
-                source => OperateError::Request {
-                    server: self.address.clone(),
-                    source,
-                },
+            let answer = answer.map_err(|source| {
+                let server = self.address.clone();
+                match source {
+                    RequestError::UnsupportedVersion(_) => OperateError::NotOurs { server, source },
+                    source => OperateError::Request { server, source },
+                }
             })?;
             let not_ready = [
                 ErrorCode::COORDINATOR_LOAD_IN_PROGRESS,

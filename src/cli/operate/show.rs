@@ -3,11 +3,11 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use comfy_table::{CellAlignment, ContentArrangement, Table, presets};
 use indicatif::HumanCount;
 
 use super::members::{Gathered, Silent};
 use super::words::{of_state, refusal};
+use crate::cli::output::{counted, plain_table};
 use crate::domain::state_topic::state::PartitionState;
 use crate::domain::status::with_command;
 use crate::wire::mirror_rpc::{DescribedMirror, DescribedMirrorPartition, DescribedMirrorTopic};
@@ -71,20 +71,6 @@ fn seconds(ms: i64) -> Option<String> {
     time(ms).map(|time| format!("{:.1}", time.as_secs_f64()))
 }
 
-pub(super) fn table(header: &[&str], right: &[usize]) -> Table {
-    let mut table = Table::new();
-    table
-        .load_preset(presets::NOTHING)
-        .set_content_arrangement(ContentArrangement::Dynamic)
-        .set_header(header);
-    for column in right {
-        if let Some(column) = table.column_mut(*column) {
-            column.set_cell_alignment(CellAlignment::Right);
-        }
-    }
-    table
-}
-
 /// The name of a desired state by its number.
 pub(super) fn wanted(desired_state: i8) -> Option<&'static str> {
     let state = PartitionState::from_number(desired_state).ok()?;
@@ -115,7 +101,7 @@ fn partitions(rows: &[Row<'_>]) -> String {
         "VERIFIED",
         "REASON",
     ];
-    let mut table = table(&header, &[2, 3, 4, 5, 6]);
+    let mut table = plain_table(&header, &[2, 3, 4, 5, 6]);
     for row in rows {
         let partition = row.partition;
         // A stopped topic is independent of the source.
@@ -137,11 +123,7 @@ fn partitions(rows: &[Row<'_>]) -> String {
             reason(row),
         ]);
     }
-    let mut out = table.trim_fmt();
-    out.push_str("\n\n");
-    out.push_str(&summary(rows));
-    out.push('\n');
-    out
+    format!("{}\n\n{}\n", table.trim_fmt(), summary(rows))
 }
 
 /// The share of the offsets that were found equal, the end of the newest sample, and its age.
@@ -179,32 +161,25 @@ pub(super) fn restored(topic: &DescribedMirrorTopic) -> String {
 fn held(rows: &[Row<'_>]) -> String {
     let mut out = String::new();
     let mut last = None;
-    let held = |row: &&Row<'_>| {
-        let topic = row.topic;
-        !topic.held_configs.is_empty() || topic.write_denied || topic.rescue_topic.is_some()
-    };
-    for row in rows.iter().filter(held) {
-        let topic = (&row.mirror.mirror_name, &row.topic.topic_name);
-        if last.replace(topic) == Some(topic) {
+    for row in rows {
+        let (topic, name) = (row.topic, &row.topic.topic_name);
+        let key = (&row.mirror.mirror_name, name);
+        if last.replace(key) == Some(key) {
             continue;
         }
-        let configs = restored(row.topic);
+        let mut line = |text: &str| out.push_str(&format!("{name}: {text}\n"));
+        let configs = restored(topic);
         if !configs.is_empty() {
-            out.push_str(&format!(
-                "{}: configs set back when you stop mirroring: {configs}\n",
-                row.topic.topic_name
+            line(&format!(
+                "configs set back when you stop mirroring: {configs}"
             ));
         }
-        if row.topic.write_denied {
-            out.push_str(&format!(
-                "{}: read-only while mirrored: an ACL denies Write to all users except super users\n",
-                row.topic.topic_name
-            ));
+        if topic.write_denied {
+            line("read-only while mirrored: an ACL denies Write to all users except super users");
         }
-        if let Some(rescue_topic) = &row.topic.rescue_topic {
-            out.push_str(&format!(
-                "{}: records that only the destination had are in the topic {rescue_topic}\n",
-                row.topic.topic_name
+        if let Some(rescue_topic) = &topic.rescue_topic {
+            line(&format!(
+                "records that only the destination had are in the topic {rescue_topic}"
             ));
         }
     }
@@ -256,13 +231,8 @@ fn summary(rows: &[Row<'_>]) -> String {
             (number > 0).then(|| format!("{number} {state}"))
         })
         .collect();
-    let number = rows.len();
-    format!(
-        "{number} partition{}: {}{}",
-        if number == 1 { "" } else { "s" },
-        counts.join(", "),
-        lag(rows)
-    )
+    let partitions = counted(rows.len(), "partition");
+    format!("{partitions}: {}{}", counts.join(", "), lag(rows))
 }
 
 /// Total lag of all partitions that are not STOPPED. Operators move clients at lag 0, so an unknown lag must not read 0.
@@ -288,7 +258,7 @@ pub(super) fn failed(gathered: &Gathered, rows: &[Row<'_>]) -> String {
     let mut out = if rows.is_empty() {
         "No failed partitions found\n".to_owned()
     } else {
-        let mut table = table(
+        let mut table = plain_table(
             &["MIRROR", "TOPIC", "PARTITION", "RETRY", "NEXT", "ERROR"],
             &[2],
         );
@@ -350,14 +320,13 @@ fn foot(out: &mut String, gathered: &Gathered) {
     }
     for silent in &gathered.silent {
         out.push_str(&unanswered(silent));
-        out.push('\n');
     }
 }
 
-/// One line for a process that did not answer.
+/// One line, with its line feed, for a process that did not respond.
 pub(super) fn unanswered(silent: &Silent) -> String {
     format!(
-        "process {} did not answer, offsets of its partitions are missing: {}",
+        "process {} did not answer, offsets of its partitions are missing: {}\n",
         silent.member.sidecar, silent.why
     )
 }

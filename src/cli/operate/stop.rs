@@ -3,71 +3,81 @@
 use std::io::{self, IsTerminal};
 use std::sync::Arc;
 
-use super::change::{Change, Order, confirm, say};
-use super::forecast::{self, halted};
+use super::change::{TopicCommand, confirm, write};
+use super::forecast::{self, LimitArgs, halted};
 use super::server::OperateError;
-use crate::cli::selection::Selection;
 use crate::domain::failover::forecast::Count;
 use crate::host;
 
-impl Order<'_> {
+impl TopicCommand<'_> {
     /// Stops topics; true if no topic was refused. The server gets the patterns too: only it finds the newest topics of the source.
-    pub(super) async fn stop(
-        &self,
-        selection: &Selection,
-        consent: bool,
-    ) -> Result<bool, OperateError> {
-        let asks = !self.dry_run && !consent;
-        if asks && !io::stdin().is_terminal() {
+    pub(super) async fn stop(&self, consent: bool) -> Result<bool, OperateError> {
+        let needs_consent = !self.dry_run && !consent;
+        if needs_consent && !io::stdin().is_terminal() {
             return Err(OperateError::NoConsent);
         }
-        let (resolved, described) = self.resolve(Change::Stop, selection).await?;
-        if asks {
-            let (topics, loss) = self.foresee(selection, &resolved.topics).await;
+        let (resolved, described) = self.resolve().await?;
+        if needs_consent {
+            let (topics, loss) = self.expected_loss(&resolved.topics).await;
             if topics.is_empty() {
-                return self.nothing_to_do(Change::Stop, selection, &resolved);
+                return self.nothing_to_do(&resolved);
             }
-            self.confirm(&topics, &loss)?;
+            confirm(&format!(
+                "Stop is one-way: these topics become ordinary, writable topics. After a write there, they differ from their source.\n\
+                 (truemirror pause is reversible.)\n\n  mirror  {}\n  topics  {}\n\n{loss}\n\nType yes to stop them: ",
+                self.mirror,
+                topics.join(", ")
+            ))?;
         } else if !self.dry_run {
             let topics = described.iter().flat_map(|mirror| &mirror.topics);
             let stopped = topics.filter(|topic| resolved.topics.contains(&topic.topic_name));
             for line in stopped.flat_map(|topic| halted(topic, |_| Count::UNKNOWN)) {
-                say(&mut host::stderr(), &line)?;
+                write(host::stderr(), &(line + "\n"))?;
             }
         }
-        let patterns = selection.patterns.texts().map(Arc::from).collect();
-        let sent = self.send(Change::Stop, resolved.topics.clone(), patterns);
-        let mut outcome = sent.await?;
+        let mut outcome = self.send(&resolved.topics, self.dry_run).await?;
         let topics = &mut outcome.topics;
         topics.retain(|topic| resolved.left_out.binary_search(&topic.name).is_err());
-        if outcome.code.is_none() && outcome.topics.is_empty() {
-            return self.nothing_to_do(Change::Stop, selection, &resolved);
+        if outcome.is_empty() {
+            return self.nothing_to_do(&resolved);
         }
-        self.tell_change(Change::Stop, outcome)
+        self.print(&outcome)
     }
 
-    /// The `known` topics with the newest topics of the source, and their loss in words.
-    async fn foresee(&self, selection: &Selection, known: &[Arc<str>]) -> (Vec<Arc<str>>, String) {
+    /// The `known` topics with the newest topics of the source, and a summary of their loss.
+    async fn expected_loss(&self, known: &[Arc<str>]) -> (Vec<Arc<str>>, String) {
         let mut topics = known.to_vec();
-        let answers = forecast::ask(self.server, self.mirror).await;
-        let loss = answers.and_then(|answers| {
-            let losses = answers.losses(self.mirror, selection)?;
-            topics.extend(losses.topics().cloned());
-            Ok(losses.summary())
-        });
+        let forecast = forecast::fetch(self.server, self.mirror, &self.selection).await;
+        let loss = match forecast.as_ref().map(|found| found.losses(&self.selection)) {
+            Ok(losses) => {
+                topics.extend(losses.topics().cloned());
+                losses.summary()
+            }
+            Err(error) => format!("The loss is unknown: {error}"),
+        };
         topics.sort();
         topics.dedup();
-        let unknown = |error| format!("The loss is unknown: {error}");
-        (topics, loss.unwrap_or_else(unknown))
+        (topics, loss)
     }
 
-    fn confirm(&self, topics: &[Arc<str>], loss: &str) -> Result<(), OperateError> {
-        let question = format!(
-            "Stop is one-way: these topics become ordinary, writable topics. After a write there, they differ from their source.\n\
-             (truemirror pause is reversible.)\n\n  mirror  {}\n  topics  {}\n\n{loss}\n\nType yes to stop them: ",
-            self.mirror,
-            topics.join(", ")
-        );
-        confirm(&question)
+    /// Prints what a failover would lose if the source died now. Fails if the loss exceeds `limits`.
+    pub(super) async fn check_forecast(&self, limits: &LimitArgs) -> Result<(), OperateError> {
+        match forecast::fetch(self.server, self.mirror, &self.selection).await {
+            Ok(forecast) => {
+                let losses = forecast.losses(&self.selection);
+                write(host::stdout(), &losses.text())?;
+                losses.judge(limits)
+            }
+            Err(reason) => {
+                // The exit code has the result if standard error is closed.
+                let line = format!("no forecast of a failover: {reason}\n");
+                write(host::stderr(), &line).ok();
+                // Without a forecast, every limit counts as exceeded.
+                match (limits.max_loss, limits.max_lag) {
+                    (None, None) => Ok(()),
+                    _ => Err(OperateError::AboveLimit("the loss is unknown".to_owned())),
+                }
+            }
+        }
     }
 }

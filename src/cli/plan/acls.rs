@@ -14,7 +14,7 @@ pub(super) async fn rows(pair: &Pair<'_>) -> Vec<Row> {
     }
     let owned = pair.states.copied_acls(&pair.mirror.name.as_str().into());
     let (source, destination) = tokio::join!(pair.source.acls(), pair.destination.acls());
-    let said = |action, words: String| vec![pair.row(WHAT, "", action).remark(words)];
+    let note = |action, remark: &str| vec![pair.note(WHAT, action, remark)];
     match (source, destination) {
         (Ok(Some(source)), Ok(Some(destination))) => {
             let filter = &pair.mirror.acls;
@@ -25,12 +25,9 @@ pub(super) async fn rows(pair: &Pair<'_>) -> Vec<Row> {
             let removed = changes.remove.iter().map(row(Action::Remove));
             created.chain(removed).collect()
         }
-        (Ok(None), _) => said(Action::Leave, "the source has no authorizer".to_owned()),
-        (_, Ok(None)) => said(
-            Action::Leave,
-            "the destination has no authorizer".to_owned(),
-        ),
-        (Err(obstacle), _) => said(Action::Unknown, format!("the source: {obstacle}")),
-        (_, Err(obstacle)) => said(Action::Unknown, format!("the destination: {obstacle}")),
+        (Ok(None), _) => note(Action::Leave, "the source has no authorizer"),
+        (_, Ok(None)) => note(Action::Leave, "the destination has no authorizer"),
+        (Err(obstacle), _) => note(Action::Unknown, &format!("the source: {obstacle}")),
+        (_, Err(obstacle)) => note(Action::Unknown, &format!("the destination: {obstacle}")),
     }
 }

@@ -1,31 +1,47 @@
 //! Topics that exist at the destination before the mirror begins: `run` continues, refuses, truncates or deletes them. Must not compare
 //! records: [`crate::removal`] does.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use super::rows::{Action, Row};
 use crate::cli::survey::topics::{MirrorTopics, TopicPlan, count};
 use crate::cli::survey::{self, Pair};
 use crate::coordinator::Earlier;
+use crate::domain::state_topic::group_records::Ends;
 use crate::domain::state_topic::state::PartitionState;
 use crate::domain::state_topic::values::MirrorPartition;
 use crate::removal::{Preview, Removal, Settings, Subject, Unknown};
 use crate::takeover::Takeover;
 
-pub(super) const WHAT: &str = "existing topic";
+const WHAT: &str = "existing topic";
+
+/// The plan for the existing topics.
+#[derive(Debug, Default)]
+pub(in crate::cli) struct Existing {
+    pub(in crate::cli) rows: Vec<Row>,
+    pub(super) restarts: Restarts,
+}
+
+/// The existing topics whose copy `run` would begin again. The commits of groups depend on them.
+#[derive(Debug, Default)]
+pub(super) struct Restarts {
+    /// Topics that `run` continues at their end.
+    pub(super) continued: Vec<Arc<str>>,
+    /// Topics that `run` truncates, with the new ends of their partitions.
+    pub(super) truncated: BTreeMap<Arc<str>, Ends>,
+    /// Topics that `run` deletes, with their offsets.
+    pub(super) deleted: BTreeSet<Arc<str>>,
+}
 
 /// A row for each existing topic with a partition that is not being copied, or for each partition that `run` truncates.
-pub(in crate::cli) async fn rows(pair: &Pair<'_>, topics: &MirrorTopics) -> Vec<Row> {
+pub(in crate::cli) async fn plan(pair: &Pair<'_>, topics: &MirrorTopics) -> Existing {
     let settings = Settings::of(pair.mirror, pair.destination.timeout);
     let mirror = &settings.mirror;
     let states = |name: &Arc<str>, partitions: i32| {
         let state = |index| {
-            Some((
-                index,
-                pair.states
-                    .partition(&MirrorPartition::new(mirror, name, index))?,
-            ))
+            let key = MirrorPartition::new(mirror, name, index);
+            Some((index, pair.states.partition(&key)?))
         };
         (0..partitions).filter_map(state).collect::<Vec<_>>()
     };
@@ -41,7 +57,7 @@ pub(in crate::cli) async fn rows(pair: &Pair<'_>, topics: &MirrorTopics) -> Vec<
     });
     let existing: BTreeSet<&Arc<str>> = existing.map(|(name, _)| name).collect();
     if existing.is_empty() {
-        return Vec::new();
+        return Existing::default();
     }
     // Without the state topic of the source, whole logs are compared.
     let there = survey::state::read(&pair.config.state, pair.source).await;
@@ -57,7 +73,7 @@ pub(in crate::cli) async fn rows(pair: &Pair<'_>, topics: &MirrorTopics) -> Vec<
     let takeover = table.takeover.as_ref();
     let takeover =
         takeover.map(|takeover| Takeover::new(destination.clone(), takeover, &table.connection));
-    let mut rows = Vec::new();
+    let (mut rows, mut restarts) = (Vec::new(), Restarts::default());
     for name in existing {
         let [at_source, at_destination] =
             [pair.source, pair.destination].map(|side| side.metadata.topics.get(name));
@@ -87,16 +103,27 @@ pub(in crate::cli) async fn rows(pair: &Pair<'_>, topics: &MirrorTopics) -> Vec<
         };
         let row = |action, words: String| pair.row(WHAT, &**name, action).remark(words);
         match Box::pin(subject.preview(takeover.as_ref())).await {
-            Ok(Preview::Continues(words)) => rows.push(row(Action::Continue, words)),
+            Ok(Preview::Continues(words)) => {
+                rows.push(row(Action::Continue, words));
+                restarts.continued.push(Arc::clone(name));
+            }
             Ok(Preview::Fails(words)) => rows.push(row(Action::Refused, words)),
-            Ok(Preview::Removes(removal)) => rows.extend(removal_rows(pair, name, &removal)),
+            Ok(Preview::Removes(removal)) => {
+                rows.extend(removal_rows(pair, name, &removal, &mut restarts))
+            }
             Err(Unknown(words)) => rows.push(row(Action::Unknown, words)),
         }
     }
-    rows
+    Existing { rows, restarts }
 }
 
-fn removal_rows(pair: &Pair<'_>, name: &str, removal: &Removal) -> Vec<Row> {
+/// The rows of a deletion or a truncation. Adds the topic to `restarts` unless `run` would refuse.
+fn removal_rows(
+    pair: &Pair<'_>,
+    name: &str,
+    removal: &Removal,
+    restarts: &mut Restarts,
+) -> Vec<Row> {
     let Removal {
         reason,
         cuts,
@@ -128,8 +155,11 @@ fn removal_rows(pair: &Pair<'_>, name: &str, removal: &Removal) -> Vec<Row> {
         let words = format!(
             "{reason}; run deletes the topic with all its partitions and {records} (on_divergence = \"recreate\"); {own}"
         );
+        restarts.deleted.insert(name.into());
         return vec![row(Action::Recreate, words)];
     }
+    let ends = cuts.iter().map(|(partition, cut)| (*partition, cut.from));
+    restarts.truncated.insert(name.into(), ends.collect());
     let rows = cuts.iter().map(|(partition, cut)| {
         let cause = match cut.is_cleaned {
             true => "compaction has made the whole partition differ from the source",

@@ -4,7 +4,7 @@
 //! Each file handles one subject, and returns its rows.
 
 mod acls;
-mod existing;
+pub(super) mod existing;
 mod groups;
 mod quotas;
 mod read_only;
@@ -19,16 +19,14 @@ use std::sync::Arc;
 
 use clap::Args;
 
-pub(in crate::cli) use self::existing::rows as existing_rows;
 pub use self::rows::{Action, Plan, Row};
 use super::ConfigArgs;
-use super::mirrors::{UnknownMirror, selected};
+use super::mirrors::{Endpoint, UnknownMirror, selected};
 use super::survey::topics::look;
 use super::survey::{self, Pair, reach};
 use crate::config::Config;
 use crate::coordinator::ReadModel;
 use crate::domain::topics::desired::another_source;
-use crate::kafka::cluster::Side;
 
 /// Arguments of `plan`.
 #[derive(Debug, Args)]
@@ -48,6 +46,11 @@ impl Pair<'_> {
     fn row(&self, what: &'static str, name: impl Into<String>, action: Action) -> Row {
         Row::new(&self.mirror.name, what, name, action)
     }
+
+    /// A row about all objects of a kind.
+    fn note(&self, what: &'static str, action: Action, remark: impl Into<String>) -> Row {
+        self.row(what, "", action).remark(remark)
+    }
 }
 
 /// Plans the mirror of this name, or all mirrors.
@@ -59,16 +62,7 @@ pub async fn plan(config: &Config, mirror: Option<&str>) -> Result<Plan, Unknown
     // If two mirrors begin with the same topic, the first name gets it.
     mirrors.sort_by(|one, other| one.name.cmp(&other.name));
     let mut plan = Plan::default();
-    let connection = &config.destination.connection;
-    let destination = &config.destination;
-    let servers = &destination.bootstrap_servers;
-    let reached = reach(
-        Side::Destination,
-        servers,
-        &destination.security,
-        connection,
-    );
-    let destination = match reached.await {
+    let destination = match reach(Endpoint::destination(config)).await {
         Ok(destination) => destination,
         Err(obstacle) => {
             let row = Row::new("all", "destination", "", Action::Unknown);
@@ -86,9 +80,7 @@ pub async fn plan(config: &Config, mirror: Option<&str>) -> Result<Plan, Unknown
     });
     let mut taken = BTreeMap::new();
     for mirror in mirrors {
-        let source = &mirror.source;
-        let servers = &source.bootstrap_servers;
-        match reach(Side::Source, servers, &source.security, connection).await {
+        match reach(Endpoint::source(config, mirror)).await {
             Ok(source) => {
                 let pair = Pair {
                     config,
@@ -118,9 +110,10 @@ async fn mirror_rows(pair: &Pair<'_>, taken: &mut BTreeMap<Arc<str>, Arc<str>>) 
     let topics = look(pair, taken).await;
     let mut rows = topics::rows(pair, &topics);
     rows.extend(unselected::rows(pair));
-    rows.extend(existing_rows(pair, &topics).await);
+    let existing = existing::plan(pair, &topics).await;
+    rows.extend(existing.rows);
     rows.extend(read_only::rows(pair, &topics).await);
-    rows.extend(groups::rows(pair, &topics, &rows).await);
+    rows.extend(groups::rows(pair, &topics, existing.restarts).await);
     // If all topics are stopped, the mirror has failed over.
     if topics::any_goes_on(&topics) {
         rows.extend(acls::rows(pair).await);

@@ -9,23 +9,23 @@ const WHAT: &str = "client quota";
 /// One row for each quota to set.
 pub(super) async fn rows(pair: &Pair<'_>) -> Vec<Row> {
     let (source, destination) = tokio::join!(pair.source.quotas(), pair.destination.quotas());
-    let said = |action, words: String| vec![pair.row(WHAT, "", action).remark(words)];
+    let note = |action, remark: &str| vec![pair.note(WHAT, action, remark)];
     match (source, destination) {
         (Ok(Some(source)), Ok(Some(destination))) => {
             let client_id = &pair.config.destination.connection.client_id;
             let changes = quota_changes(&source, &destination, client_id);
             changes.iter().map(|change| row(pair, change)).collect()
         }
-        (Ok(None), _) => said(
+        (Ok(None), _) => note(
             Action::Leave,
-            "the source is older than Kafka 2.6 and does not show its quotas".to_owned(),
+            "the source is older than Kafka 2.6 and does not show its quotas",
         ),
-        (_, Ok(None)) => said(
+        (_, Ok(None)) => note(
             Action::Refused,
-            "the destination is older than Kafka 2.6, truemirror cannot set quotas there: set mirror.quotas.sync = false".to_owned(),
+            "the destination is older than Kafka 2.6, truemirror cannot set quotas there: set mirror.quotas.sync = false",
         ),
-        (Err(obstacle), _) => said(Action::Unknown, format!("the source: {obstacle}")),
-        (_, Err(obstacle)) => said(Action::Unknown, format!("the destination: {obstacle}")),
+        (Err(obstacle), _) => note(Action::Unknown, &format!("the source: {obstacle}")),
+        (_, Err(obstacle)) => note(Action::Unknown, &format!("the destination: {obstacle}")),
     }
 }
 

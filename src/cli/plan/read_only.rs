@@ -26,14 +26,14 @@ pub(super) async fn rows(pair: &Pair<'_>, topics: &MirrorTopics) -> Vec<Row> {
     if !denies && ours.is_empty() {
         return Vec::new();
     }
-    let said = |action, words: String| vec![pair.row(WHAT, "", action).remark(words)];
+    let note = |action, remark: &str| vec![pair.note(WHAT, action, remark)];
     let there = match pair.destination.acls().await {
         Ok(Some(there)) => there,
         Ok(None) => {
             let words = "the destination has no authorizer: truemirror cannot deny Write";
-            return said(Action::Refused, words.to_owned());
+            return note(Action::Refused, words);
         }
-        Err(obstacle) => return said(Action::Unknown, format!("the destination: {obstacle}")),
+        Err(obstacle) => return note(Action::Unknown, &format!("the destination: {obstacle}")),
     };
     let (mirror, tools) = (pair.mirror.name.as_str(), &pair.destination.tools);
     let mut rows: Vec<Row> = ours
@@ -55,12 +55,12 @@ pub(super) async fn rows(pair: &Pair<'_>, topics: &MirrorTopics) -> Vec<Row> {
             let words = format!(
                 "truemirror's principal is not a super user of the destination ({words}): truemirror does not deny Write"
             );
-            rows.extend(said(Action::Refused, words));
+            rows.extend(note(Action::Refused, &words));
         }
         Err(obstacle) => {
-            rows.extend(said(
+            rows.extend(note(
                 Action::Unknown,
-                format!("the destination: {obstacle}"),
+                &format!("the destination: {obstacle}"),
             ));
         }
     }

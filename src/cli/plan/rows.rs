@@ -1,10 +1,11 @@
 //! The rows of a plan, as a table or JSON. Must not send requests.
 
 use std::fmt;
+use std::sync::Arc;
 
-use comfy_table::presets::UTF8_FULL_CONDENSED;
-use comfy_table::{ContentArrangement, Table};
 use serde::Serialize;
+
+use crate::cli::output::{framed_table, to_json};
 
 /// The action of `run`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
@@ -117,6 +118,15 @@ impl Row {
         }
     }
 
+    /// Makes this the row of a config that is set to `new`, or removed.
+    pub(super) fn config_change(mut self, old: Option<&Arc<str>>, new: Option<&str>) -> Self {
+        if new.is_none() {
+            self.action = Action::Remove;
+        }
+        (self.from, self.to) = (old.map(ToString::to_string), new.map(str::to_owned));
+        self
+    }
+
     pub(super) fn from(mut self, value: impl Into<String>) -> Self {
         self.from = Some(value.into());
         self
@@ -173,7 +183,7 @@ impl Plan {
             refused: self.refused(),
             rows: &self.rows,
         };
-        serde_json::to_string_pretty(&document).unwrap_or_else(|error| error.to_string())
+        to_json(&document)
     }
 }
 
@@ -181,11 +191,8 @@ impl fmt::Display for Plan {
     /// A table as wide as the terminal, and a summary.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if !self.rows.is_empty() {
-            let mut table = Table::new();
-            table
-                .load_preset(UTF8_FULL_CONDENSED)
-                .set_content_arrangement(ContentArrangement::Dynamic)
-                .set_header(["mirror", "what", "name", "action", "from", "to", "remark"]);
+            let mut table =
+                framed_table(&["mirror", "what", "name", "action", "from", "to", "remark"]);
             for row in &self.rows {
                 table.add_row([
                     row.mirror.as_str(),

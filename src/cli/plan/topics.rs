@@ -94,16 +94,8 @@ fn topic_rows(
             let (of_source, here) = (shown(&source.own), shown(&destination.own));
             let differ = differences(&of_source, &here, &held, copied);
             rows.extend(differ.into_iter().map(|(key, value)| {
-                let action = match &value {
-                    Some(_) => Action::Set,
-                    None => Action::Remove,
-                };
-                let row = Row::new(mirror, "config", format!("{name} {key}"), action);
-                Row {
-                    from: destination.own.get(&key).map(ToString::to_string),
-                    to: value.as_deref().map(str::to_owned),
-                    ..row
-                }
+                let row = Row::new(mirror, "config", format!("{name} {key}"), Action::Set);
+                row.config_change(destination.own.get(&key), value.as_deref())
             }));
             let restored = restored(source, &held, config_exclude, destination);
             rows.extend(holds(
@@ -172,12 +164,8 @@ fn holds(
             let restored = restored.get(&key).cloned().flatten();
             let restored = restored.as_deref().unwrap_or("the broker's default");
             let row = Row::new(mirror, "held config", format!("{name} {key}"), Action::Hold);
-            Row {
-                from: destination.get(&key).map(ToString::to_string),
-                ..row
-            }
-            .to(&*value)
-            .remark(format!("set back to {restored} when you stop mirroring"))
+            row.config_change(destination.get(&key), Some(&*value))
+                .remark(format!("set back to {restored} when you stop mirroring"))
         })
         .collect()
 }

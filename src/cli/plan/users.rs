@@ -21,7 +21,7 @@ pub(super) async fn rows(pair: &Pair<'_>) -> Vec<Row> {
     let (source, destination) = tokio::join!(ask(pair.source), ask(pair.destination));
     let unknown = |side: &str, obstacle: &Obstacle| {
         let words = format!("not compared: the {side}: {obstacle}");
-        vec![pair.row(WHAT, "", Action::Leave).remark(words)]
+        vec![pair.note(WHAT, Action::Leave, words)]
     };
     match (source, destination) {
         (Ok(source), Ok(destination)) => {

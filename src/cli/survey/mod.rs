@@ -10,12 +10,12 @@ use std::time::Duration;
 
 use futures::future::join_all;
 
+use super::mirrors::Endpoint;
 use super::tools::Tools;
-use crate::config::{self, Config, Mirror, Security};
+use crate::config::{Config, Mirror};
 use crate::coordinator::ReadModel;
 use crate::domain::access::acls::AclRule;
 use crate::domain::access::quotas::Quotas;
-use crate::domain::address::Address;
 use crate::domain::error_chain::chain;
 use crate::domain::types::BrokerId;
 use crate::kafka::acls::describe_acls;
@@ -23,7 +23,6 @@ use crate::kafka::admin::{AdminError, describe_cluster};
 use crate::kafka::cluster::{Cluster, ClusterOptions, Lane, Metadata, Side, Topics};
 use crate::kafka::connect::ConnectError;
 use crate::kafka::connection::{Connection, RequestError};
-use crate::kafka::dial::Secured;
 use crate::kafka::quotas::describe_quotas;
 use crate::removal;
 use crate::wire::error_code::ErrorCode;
@@ -74,16 +73,10 @@ pub(super) struct Reached {
 }
 
 /// Reads the metadata of all topics and connects to every broker.
-pub(super) async fn reach(
-    side: Side,
-    servers: &[Address],
-    security: &Security,
-    connection: &config::Connection,
-) -> Result<Reached, Obstacle> {
-    let secured = Secured::for_command(security, &side.to_string(), connection.connect_timeout);
+pub(super) async fn reach(endpoint: Endpoint<'_>) -> Result<Reached, Obstacle> {
     let cluster = Cluster::new(ClusterOptions {
-        request_timeout: connection.connect_timeout,
-        ..ClusterOptions::configured(side, servers, &secured, connection)
+        request_timeout: endpoint.connection.connect_timeout,
+        ..endpoint.options()
     });
     let cluster = cluster.map_err(|error| {
         let remedy = "correct bootstrap_servers: each entry is host:port";
@@ -112,12 +105,26 @@ pub(super) async fn reach(
         metadata,
         brokers,
         silent,
-        tools: Tools::new(servers, security),
-        timeout: connection.request_timeout,
+        tools: Tools::new(endpoint.servers, endpoint.security),
+        timeout: endpoint.connection.request_timeout,
     })
 }
 
 impl Reached {
+    /// Sends a request to all reachable brokers at once.
+    pub(super) async fn on_each_broker<'r, T: Send, F: Future<Output = T> + Send>(
+        &'r self,
+        request: impl Fn(&'r Connection) -> F + Send,
+    ) -> Vec<(BrokerId, T)> {
+        let requests = join_all(self.brokers.iter().map(|(_, broker)| request(broker)));
+        let responses = requests.await;
+        self.brokers
+            .iter()
+            .map(|(id, _)| *id)
+            .zip(responses)
+            .collect()
+    }
+
     pub(super) async fn any(&self) -> Result<Connection, Obstacle> {
         let connection = self.cluster.any(Lane::Control).await;
         connection.map_err(|error| Obstacle::new(chain(&error).to_string(), ""))

@@ -149,7 +149,7 @@ pub(in crate::cli) async fn look(
     }
     let created = stream::iter(missing)
         .map(|(name, partitions)| {
-            let source = source.get(&name).cloned();
+            let source = &source;
             async move {
                 let plan = create(pair, &name, partitions, source).await;
                 (name, Topic { partitions, plan })
@@ -243,12 +243,9 @@ async fn create(
     pair: &Pair<'_>,
     name: &Arc<str>,
     partitions: i32,
-    source: Option<Result<SourceTopic, Obstacle>>,
+    source: &Described<SourceTopic>,
 ) -> TopicPlan {
-    let all = source
-        .map(|configs| (Arc::clone(name), configs))
-        .into_iter();
-    let source = match described(Side::Source, name, &all.collect()) {
+    let source = match described(Side::Source, name, source) {
         Ok(configs) => configs.configs(&Configs::new()),
         Err(unknown) => return unknown,
     };

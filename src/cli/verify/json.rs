@@ -3,17 +3,16 @@
 use serde::Serialize;
 
 use super::Verified;
+use crate::cli::output::to_json;
 use crate::verify::{Difference, LogRange, Outcome, PartitionReport};
 
 /// All mirrors as one indented document, with a final line feed.
-pub(super) fn encode(all: &[Verified<'_>]) -> Result<Vec<u8>, serde_json::Error> {
+pub(super) fn encode(all: &[Verified<'_>]) -> String {
     let document = Document {
         equal: all.iter().all(|verified| verified.report.is_equal()),
         mirrors: all.iter().map(MirrorJson::from).collect(),
     };
-    let mut bytes = serde_json::to_vec_pretty(&document)?;
-    bytes.push(b'\n');
-    Ok(bytes)
+    to_json(&document) + "\n"
 }
 
 #[derive(Serialize)]

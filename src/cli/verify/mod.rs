@@ -12,7 +12,7 @@ use indicatif::{HumanCount, ProgressBar, ProgressStyle};
 use tokio::time::{MissedTickBehavior, interval};
 
 use super::ConfigArgs;
-use super::mirrors::{UnknownMirror, cluster, selected};
+use super::mirrors::{Endpoint, UnknownMirror, selected};
 use super::selection::{Selection, topic_list};
 use super::survey;
 use crate::config::{Config, Mirror};
@@ -20,7 +20,7 @@ use crate::coordinator::{Earlier, ReadModel};
 use crate::domain::records::align::Shared;
 use crate::domain::topics::desired::may_be_mirrored;
 use crate::domain::types::TopicPartition;
-use crate::kafka::cluster::{Cluster, ClusterError, Side, Topics};
+use crate::kafka::cluster::{Cluster, ClusterError, Topics};
 use crate::kafka::connect::BadAddress;
 use crate::verify::{
     Progress, ProgressView, VerifyError, VerifyOptions, VerifyReport, verify_with_history,
@@ -110,12 +110,7 @@ struct Verified<'a> {
 /// See [`VerifyCommandError`].
 pub async fn run(config: &Config, args: &VerifyArgs) -> Result<bool, VerifyCommandError> {
     let mirrors = selected(config, args.mirror.as_deref())?;
-    let destination = cluster(
-        Side::Destination,
-        &config.destination.bootstrap_servers,
-        &config.destination.security,
-        &config.destination.connection,
-    )?;
+    let destination = Cluster::new(Endpoint::destination(config).options())?;
     let mut all = Vec::new();
     for mirror in mirrors {
         let report = verify_mirror(config, mirror, &destination, args);
@@ -125,13 +120,12 @@ pub async fn run(config: &Config, args: &VerifyArgs) -> Result<bool, VerifyComma
         });
     }
     destination.close().await;
-    let shown = if args.json {
-        json::encode(&all).map_err(|error| VerifyCommandError::Output(error.into()))?
-    } else {
-        all.iter().map(text::table).collect::<String>().into_bytes()
+    let text = match args.json {
+        true => json::encode(&all),
+        false => all.iter().map(text::table).collect(),
     };
     io::stdout()
-        .write_all(&shown)
+        .write_all(text.as_bytes())
         .map_err(VerifyCommandError::Output)?;
     Ok(all.iter().all(|verified| verified.report.is_equal()))
 }
@@ -143,12 +137,7 @@ async fn verify_mirror(
     args: &VerifyArgs,
 ) -> Result<VerifyReport, VerifyCommandError> {
     let connection = &config.destination.connection;
-    let source = cluster(
-        Side::Source,
-        &mirror.source.bootstrap_servers,
-        &mirror.source.security,
-        connection,
-    )?;
+    let source = Cluster::new(Endpoint::source(config, mirror).options())?;
     check_clusters(mirror, &source, destination).await?;
     let selection = Selection::new(&args.topics, args.topics.is_empty());
     let filter = &mirror.topics.filter;

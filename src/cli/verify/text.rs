@@ -1,11 +1,10 @@
 //! The result of `verify` as text: a table, the differences, and a summary. Must not compute more than sums.
 
-use std::fmt::Write;
-
-use comfy_table::{CellAlignment, Table, presets};
+use comfy_table::ContentArrangement;
 use indicatif::{DecimalBytes, HumanCount};
 
 use super::Verified;
+use crate::cli::output::plain_table;
 use crate::verify::{Difference, LogRange, Outcome, PartitionReport, VerifyReport};
 
 /// Tables with more rows leave out equal partitions.
@@ -26,8 +25,7 @@ pub(super) fn table(verified: &Verified<'_>) -> String {
     }
     let mut out = String::new();
     if !rows.is_empty() {
-        let mut table = Table::new();
-        table.load_preset(presets::NOTHING).set_header([
+        let header = [
             "TOPIC",
             "PARTITION",
             "SOURCE",
@@ -35,7 +33,9 @@ pub(super) fn table(verified: &Verified<'_>) -> String {
             "COMPARED",
             "RECORDS",
             "RESULT",
-        ]);
+        ];
+        let mut table = plain_table(&header, &[1, 5]);
+        table.set_content_arrangement(ContentArrangement::Disabled);
         for part in &rows {
             table.add_row([
                 part.topic.to_string(),
@@ -47,37 +47,20 @@ pub(super) fn table(verified: &Verified<'_>) -> String {
                 result(part),
             ]);
         }
-        for column in [1, 5] {
-            if let Some(column) = table.column_mut(column) {
-                column.set_cell_alignment(CellAlignment::Right);
-            }
-        }
         out.push_str(&table.trim_fmt());
         out.push_str("\n\n");
     }
-    let mut say = |line: String| {
-        out.push_str(&line);
-        out.push('\n');
-    };
-    for topic in &report.missing_topics {
-        say(format!("{topic}: the destination does not have the topic"));
-    }
-    for part in &rows {
-        for line in words(part) {
-            say(line);
-        }
-    }
+    let missing = report.missing_topics.iter();
+    let missing = missing.map(|topic| format!("{topic}: the destination does not have the topic"));
+    let mut lines: Vec<String> = missing.collect();
+    lines.extend(rows.into_iter().flat_map(details));
     if !report.only_at_destination.is_empty() {
-        say(format!(
-            "only at the destination, not compared: {}",
-            report.only_at_destination.join(", ")
-        ));
+        let topics = report.only_at_destination.join(", ");
+        lines.push(format!("only at the destination, not compared: {topics}"));
     }
-    for note in &report.notes {
-        say(format!("note: {note}"));
-    }
-    say(format!("mirror {}: {}", verified.mirror, summary(report)));
-    out
+    lines.extend(report.notes.iter().map(|note| format!("note: {note}")));
+    lines.push(format!("mirror {}: {}\n", verified.mirror, summary(report)));
+    out + &lines.join("\n")
 }
 
 /// Order of the rows: differences come first.
@@ -124,7 +107,7 @@ fn result(part: &PartitionReport) -> String {
 }
 
 /// Details of a partition, below the table.
-fn words(part: &PartitionReport) -> Vec<String> {
+fn details(part: &PartitionReport) -> Vec<String> {
     let name = format!("{}-{}", part.topic, part.partition);
     let mut lines = Vec::new();
     match &part.outcome {
@@ -180,25 +163,15 @@ fn summary(report: &VerifyReport) -> String {
         .collect();
         text.push_str(&faults.join(", "));
     }
-    let filled = report.filled_offsets();
-    if filled > 0 {
-        // Writing to a String cannot fail.
-        write!(
-            text,
-            "; {} offsets are filled because consumers of the source see no record there",
-            HumanCount(filled)
-        )
-        .ok();
+    let filled = HumanCount(report.filled_offsets());
+    if filled.0 > 0 {
+        text.push_str(&format!(
+            "; {filled} offsets are filled because consumers of the source see no record there"
+        ));
     }
-    let lag_offsets = report.lag_offsets();
-    if lag_offsets > 0 {
-        // Writing to a String cannot fail.
-        write!(
-            text,
-            "; the destination is {} offsets behind",
-            HumanCount(unsigned(lag_offsets))
-        )
-        .ok();
+    let lag = HumanCount(unsigned(report.lag_offsets()));
+    if lag.0 > 0 {
+        text.push_str(&format!("; the destination is {lag} offsets behind"));
     }
     text
 }

@@ -16,7 +16,7 @@ const WHAT: &str = "group config";
 /// One row for each config to set or to remove.
 pub(super) async fn rows(pair: &Pair<'_>) -> Vec<Row> {
     let rows = changes(pair).await;
-    rows.unwrap_or_else(|words| vec![pair.row(WHAT, "", Action::Unknown).remark(words)])
+    rows.unwrap_or_else(|words| vec![pair.note(WHAT, Action::Unknown, words)])
 }
 
 async fn changes(pair: &Pair<'_>) -> Result<Vec<Row>, String> {
@@ -47,16 +47,8 @@ async fn changes(pair: &Pair<'_>) -> Result<Vec<Row>, String> {
                 let known = copied.get(&group).cloned().unwrap_or_default();
                 let changes = config_changes(&values, here, &known).into_iter();
                 rows.extend(changes.map(|(key, value)| {
-                    let action = if value.is_some() {
-                        Action::Set
-                    } else {
-                        Action::Remove
-                    };
-                    Row {
-                        from: here.get(&key).map(ToString::to_string),
-                        to: value.map(|value| value.to_string()),
-                        ..pair.row(WHAT, format!("{group} {key}"), action)
-                    }
+                    let row = pair.row(WHAT, format!("{group} {key}"), Action::Set);
+                    row.config_change(here.get(&key), value.as_deref())
                 }));
             }
         }

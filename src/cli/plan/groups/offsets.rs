@@ -42,15 +42,6 @@ struct Here {
     offsets: GroupOffsets,
 }
 
-/// The existing topics whose copy `run` would begin again.
-#[derive(Debug, Default)]
-pub(super) struct Restarts {
-    /// Topics whose commits `run` inherits, each with the offsets at which it cuts partitions.
-    pub(super) inherited: BTreeMap<Arc<str>, Ends>,
-    /// Topics that `run` deletes, with their offsets.
-    pub(super) deleted: BTreeSet<Arc<str>>,
-}
-
 /// The known facts about the commits at the destination.
 struct Commits {
     records: GroupRecords,
@@ -79,15 +70,20 @@ impl Commits {
     }
 }
 
-/// One row for each group whose offsets differ from the source's, or that must go back.
-pub(super) async fn rows(pair: &Pair<'_>, topics: &MirrorTopics, restarts: Restarts) -> Vec<Row> {
+/// One row for each group whose offsets differ from the source's, or that must go back. `inherited` has the topics whose commits `run`
+/// inherits, with the new ends of their partitions. `run` deletes the topics in `deleted`.
+pub(super) async fn rows(
+    pair: &Pair<'_>,
+    topics: &MirrorTopics,
+    mut inherited: BTreeMap<Arc<str>, Ends>,
+    deleted: &BTreeSet<Arc<str>>,
+) -> Vec<Row> {
     let AtSource {
         offsets: mut groups,
         shares,
         mut rows,
     } = at_source(pair, topics).await;
     let records = (pair.states).group_records(&pair.mirror.name.as_str().into(), |_| true);
-    let mut inherited = restarts.inherited;
     for (topic, ends) in inherited_topics(&records) {
         keep_lower(inherited.entry(topic).or_default(), &ends);
     }
@@ -100,7 +96,7 @@ pub(super) async fn rows(pair: &Pair<'_>, topics: &MirrorTopics, restarts: Resta
     let here = match at_destination(pair.destination, wanted).await {
         Ok(here) => here,
         Err(words) => {
-            rows.push(pair.row(WHAT, "", Action::Unknown).remark(words));
+            rows.push(pair.note(WHAT, Action::Unknown, words));
             return rows;
         }
     };
@@ -114,11 +110,11 @@ pub(super) async fn rows(pair: &Pair<'_>, topics: &MirrorTopics, restarts: Resta
     }
     let mut here = here.groups;
     for offsets in here.values_mut().flat_map(|here| &mut here.offsets) {
-        offsets.retain(|name, _| !restarts.deleted.contains(&name.topic));
+        offsets.retain(|name, _| !deleted.contains(&name.topic));
     }
     let there = |name: &&TopicPartition| {
         let topic = pair.destination.metadata.topics.get(&name.topic);
-        !restarts.deleted.contains(&name.topic)
+        !deleted.contains(&name.topic)
             && topic.is_some_and(|topic| topic.partitions.contains_key(&name.partition))
     };
     let old = here
@@ -141,7 +137,7 @@ pub(super) async fn rows(pair: &Pair<'_>, topics: &MirrorTopics, restarts: Resta
             "ends of logs at destination broker {leader}: {}",
             chain(&error)
         );
-        rows.push(pair.row(WHAT, "", Action::Unknown).remark(words));
+        rows.push(pair.note(WHAT, Action::Unknown, words));
     }
     // Skip existing partitions whose log end is unknown.
     for offsets in groups.values_mut() {
@@ -150,16 +146,13 @@ pub(super) async fn rows(pair: &Pair<'_>, topics: &MirrorTopics, restarts: Resta
     for (group, _) in here.iter().filter(|(_, here)| here.offsets.is_ok()) {
         groups.entry(Arc::clone(group)).or_default();
     }
-    let (mirror, commits) = (
-        pair.mirror.name.as_str(),
-        Commits {
-            records,
-            inherited,
-            logs,
-        },
-    );
+    let commits = Commits {
+        records,
+        inherited,
+        logs,
+    };
     rows.extend(groups.iter().filter_map(|(group, offsets)| {
-        group_row(mirror, group, offsets, here.get(group), &commits)
+        group_row(&pair.mirror.name, group, offsets, here.get(group), &commits)
     }));
     rows
 }
@@ -185,15 +178,12 @@ async fn at_source(pair: &Pair<'_>, topics: &MirrorTopics) -> AtSource {
             Ok(answer) => answer,
             Err(error) => {
                 let words = format!("groups of source broker {broker}: {}", chain(&error));
-                found
-                    .rows
-                    .push(pair.row(WHAT, "", Action::Unknown).remark(words));
+                found.rows.push(pair.note(WHAT, Action::Unknown, words));
                 continue;
             }
         };
         found.shares.extend(answer.shares);
         for (group, offsets) in answer.offsets {
-            let row = |action, words: String| pair.row(WHAT, &*group, action).remark(words);
             match offsets {
                 Ok(mut offsets) => {
                     offsets.retain(|name, _| is_mirrored(name));
@@ -201,14 +191,14 @@ async fn at_source(pair: &Pair<'_>, topics: &MirrorTopics) -> AtSource {
                         found.offsets.insert(group, offsets);
                     }
                 }
-                Err(code @ ErrorCode::GROUP_AUTHORIZATION_FAILED) => {
-                    let command = reached.tools.grant(&["Describe"], &["--group", &group]);
-                    let words = format!("at the source: {code}; {command}");
-                    found.rows.push(row(Action::Unknown, words));
-                }
                 Err(code) => {
-                    let words = format!("at the source: {code}");
-                    found.rows.push(row(Action::Unknown, words));
+                    let mut remark = format!("at the source: {code}");
+                    if code == ErrorCode::GROUP_AUTHORIZATION_FAILED {
+                        let command = reached.tools.grant(&["Describe"], &["--group", &group]);
+                        remark = format!("{remark}; {command}");
+                    }
+                    let row = pair.row(WHAT, &*group, Action::Unknown);
+                    found.rows.push(row.remark(remark));
                 }
             }
         }
@@ -256,13 +246,11 @@ async fn of_broker(
     let found = read_groups(&connection, wanted, reached.timeout).await?;
     let here = found.offsets.into_iter().map(|(group, offsets)| {
         let has_members = active.contains(&*group);
-        (
-            group,
-            Here {
-                has_members,
-                offsets,
-            },
-        )
+        let here = Here {
+            has_members,
+            offsets,
+        };
+        (group, here)
     });
     Ok(AtDestination {
         groups: here.collect(),

@@ -1,0 +1,92 @@
+//! `start`, `resume` and `recover`: show the records that the mirror would then remove, ask for confirmation and send the call. Must not
+//! decide what is allowed: the server does.
+
+use std::io::{self, IsTerminal};
+use std::sync::Arc;
+
+use clap::{Arg, ArgAction, ArgMatches};
+
+use super::change::{Change, Outcome, TopicCommand, confirm, write};
+use super::json;
+use super::removals::{Previewer, in_words};
+use super::server::OperateError;
+use crate::host;
+use crate::wire::mirror_rpc::MirrorRemovals;
+
+/// The flags of commands that can lead to a deletion or a truncation. They stand apart from the arguments of these commands, because
+/// `pause` has the same argument type and no such flags.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct RemovalFlags {
+    /// Remove records without a confirmation.
+    pub yes: bool,
+    /// Print JSON.
+    pub json: bool,
+}
+
+impl RemovalFlags {
+    pub(in crate::cli) fn definitions() -> [Arg; 2] {
+        let flag = |name: &'static str| Arg::new(name).long(name).action(ArgAction::SetTrue);
+        let yes = "Do not ask for confirmation if records will be removed at the destination";
+        let json = flag("json").help("Print a JSON array instead of text");
+        [flag("yes").short('y').help(yes), json]
+    }
+
+    /// The flags of the subcommand in `matches`.
+    pub(in crate::cli) fn from_matches(matches: &ArgMatches) -> Self {
+        let is_set = |name| {
+            let command = matches.subcommand();
+            command.is_some_and(|(_, flags)| {
+                matches!(flags.try_get_one::<bool>(name), Ok(Some(&true)))
+            })
+        };
+        Self {
+            yes: is_set("yes"),
+            json: is_set("json"),
+        }
+    }
+}
+
+impl TopicCommand<'_> {
+    /// Starts, resumes or recovers topics; true if no topic was refused.
+    pub(super) async fn run_confirmed(&self, flags: RemovalFlags) -> Result<bool, OperateError> {
+        let (resolved, _) = self.resolve().await?;
+        let (outcome, removals) = if self.change == Change::Start || !resolved.topics.is_empty() {
+            let removals = self.confirm_removals(&resolved.topics, flags).await?;
+            (self.send(&resolved.topics, self.dry_run).await?, removals)
+        } else if flags.json && !resolved.left_out.is_empty() {
+            (Outcome::default(), MirrorRemovals::default())
+        } else {
+            return self.nothing_to_do(&resolved);
+        };
+        if !flags.json {
+            return self.print(&outcome);
+        }
+        let good = outcome.accepted_count(self.mirror)?;
+        let text = json::changes(self.mirror, self.dry_run, &outcome.topics, &removals);
+        write(host::stdout(), &text).map(|()| good == outcome.topics.len())
+    }
+
+    /// Prints the removals of the topics that a dry run accepts, and asks for confirmation at a terminal. Scripts need no confirmation.
+    /// Sends no dry run if the mirror removes nothing.
+    async fn confirm_removals(
+        &self,
+        topics: &[Arc<str>],
+        flags: RemovalFlags,
+    ) -> Result<MirrorRemovals, OperateError> {
+        let starts = self.change != Change::Recover;
+        let Some(previewer) = Previewer::find(self.server, self.mirror, starts).await? else {
+            return Ok(MirrorRemovals::default());
+        };
+        let accepted = self.send(topics, true).await?.topics.into_iter();
+        let accepted = accepted.filter(|topic| topic.error_code.is_none());
+        let names: Vec<Arc<str>> = accepted.map(|topic| topic.name).collect();
+        let removals = previewer.removals(&names).await;
+        let text = in_words(&removals, self.dry_run);
+        if !text.is_empty() && !self.dry_run && !flags.yes && io::stdin().is_terminal() {
+            confirm(&format!("{text}\nType yes to go on: "))?;
+        } else if !flags.json {
+            write(host::stdout(), &text)?;
+        }
+        Ok(removals)
+    }
+}

@@ -1,0 +1,45 @@
+//! Tables, JSON and lists of names, as the commands print them. Must not print.
+
+use comfy_table::{CellAlignment, ContentArrangement, Table, presets};
+use serde::Serialize;
+
+/// A table without borders, at most as wide as the terminal. The columns in `right` are aligned to the right.
+pub(super) fn plain_table(header: &[&str], right: &[usize]) -> Table {
+    let mut table = Table::new();
+    table
+        .load_preset(presets::NOTHING)
+        .set_content_arrangement(ContentArrangement::Dynamic)
+        .set_header(header);
+    for column in right {
+        if let Some(column) = table.column_mut(*column) {
+            column.set_cell_alignment(CellAlignment::Right);
+        }
+    }
+    table
+}
+
+/// A table with borders.
+pub(super) fn framed_table(header: &[&str]) -> Table {
+    let mut table = plain_table(header, &[]);
+    table.load_preset(presets::UTF8_FULL_CONDENSED);
+    table
+}
+
+/// Indented JSON without a final line feed. Only a map whose keys are not strings could fail, and no document has such a map.
+pub(super) fn to_json(document: &impl Serialize) -> String {
+    serde_json::to_string_pretty(document).unwrap_or_else(|error| error.to_string())
+}
+
+/// "1 topic", "2 topics".
+pub(super) fn counted(count: usize, noun: &str) -> String {
+    format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
+}
+
+/// The first `most` names, and the number of the other names.
+pub(super) fn abridged(names: &[impl AsRef<str>], most: usize) -> String {
+    let first: Vec<&str> = names.iter().take(most).map(AsRef::as_ref).collect();
+    match names.len().saturating_sub(most) {
+        0 => first.join(", "),
+        more => format!("{} and {more} more", first.join(", ")),
+    }
+}
