@@ -69,7 +69,7 @@ pub(super) struct Mirrors {
 struct Running {
     stop: CancellationToken,
     view: MirrorView,
-    /// The mirror exists since the start of the process, so that its configuration faults end the process.
+    /// The mirror exists since the start of the process, so that its configuration errors end the process.
     from_start: bool,
 }
 
@@ -121,7 +121,7 @@ impl Mirrors {
                     let (name, outcome) = ended?;
                     self.ended(&name, outcome)?;
                 }
-                Some(config) = configs.recv() => self.take_over(config).await?,
+                Some(config) = configs.recv() => self.apply(config).await?,
                 Ok(()) = membership.changed() => {}
             }
         }
@@ -149,7 +149,7 @@ impl Mirrors {
     }
 
     /// Applies the mirrors of `new`. Unchanged mirrors go on without a restart.
-    async fn take_over(&mut self, new: Config) -> Result<(), AppError> {
+    async fn apply(&mut self, new: Config) -> Result<(), AppError> {
         let changes = self.config.changes_to(&new);
         let Changes {
             added,
@@ -210,7 +210,7 @@ impl Mirrors {
         }
     }
 
-    /// Ends mirrors and waits for their last answers.
+    /// Ends mirrors and waits for their last responses.
     async fn end(&mut self, names: impl Iterator<Item = &String>) -> Result<(), AppError> {
         let mut ending = Vec::new();
         for name in names {
@@ -373,28 +373,28 @@ impl Mirrors {
             read_only: Arc::clone(&read_only),
             takeover,
         };
-        let mut around: Vec<BoxFuture<'static, ()>> = Vec::new();
+        let mut sync_jobs: Vec<BoxFuture<'static, ()>> = Vec::new();
         let (filter, interval) = (&mirror.groups.filter, mirror.groups.interval);
         if let Some(last_rounds) = last_rounds {
             let syncing = groups::run(context.clone(), filter.clone(), interval, last_rounds);
-            around.push(Box::pin(syncing));
+            sync_jobs.push(Box::pin(syncing));
             let copying = group_configs::run(context.clone(), filter.clone(), interval);
-            around.push(Box::pin(copying));
+            sync_jobs.push(Box::pin(copying));
         } else {
-            around.push(Box::pin(groups::run_without_copying(
+            sync_jobs.push(Box::pin(groups::run_without_copying(
                 context.clone(),
                 interval,
             )));
         }
-        around.push(Box::pin(configs.run()));
+        sync_jobs.push(Box::pin(configs.run()));
         // Runs also with read_only = "detect", to remove ACLs of an earlier configuration.
-        around.push(Box::pin(read_only::run(read_only)));
+        sync_jobs.push(Box::pin(read_only::run(read_only)));
         if !mirror.acls.is_empty() {
-            around.push(Box::pin(acls::run(context.clone(), mirror.acls.clone())));
+            sync_jobs.push(Box::pin(acls::run(context.clone(), mirror.acls.clone())));
         }
         if mirror.quotas.sync {
             let client_id = connection.client_id.as_str().into();
-            around.push(Box::pin(quotas::run(context.clone(), client_id)));
+            sync_jobs.push(Box::pin(quotas::run(context.clone(), client_id)));
         }
         let more = (upstream, mirror.topics.on_unselected);
         let preparing = topics::run_with(context, options, more, sets, hold_wanted);
@@ -419,7 +419,7 @@ impl Mirrors {
         let name = mirror.name.clone();
         let ended = stop.clone();
         self.tasks.spawn(async move {
-            let outcome = all(preparing, copying, around, &name, &ended).await;
+            let outcome = all(preparing, copying, sync_jobs, &name, &ended).await;
             source.close().await;
             destination.close().await;
             if outcome.is_ok() {
@@ -442,14 +442,14 @@ impl Mirrors {
 async fn all(
     preparing: impl Future<Output = Result<(), topics::TopicsError>> + Send + 'static,
     copying: impl Future<Output = ()> + Send + 'static,
-    around: Vec<BoxFuture<'static, ()>>,
+    sync_jobs: Vec<BoxFuture<'static, ()>>,
     name: &str,
     stop: &CancellationToken,
 ) -> Result<(), AppError> {
     let mut tasks: JoinSet<Result<(), topics::TopicsError>> = JoinSet::new();
     tasks.spawn(preparing);
     tasks.spawn(copying.map(Ok));
-    for job in around {
+    for job in sync_jobs {
         tasks.spawn(job.map(Ok));
     }
     let mut outcome = Ok(());

@@ -76,7 +76,7 @@ pub enum AppError {
         mirror: String,
         /// The cluster.
         side: Side,
-        /// The fault.
+        /// The cause.
         source: BadAddress,
     },
     /// The configuration of a mirror is wrong.
@@ -84,7 +84,7 @@ pub enum AppError {
     Topics {
         /// The mirror.
         mirror: String,
-        /// The fault.
+        /// The cause.
         source: TopicsError,
     },
     /// The process is not a member of the group.
@@ -223,7 +223,7 @@ impl Daemon {
         let connection = &config.destination.connection;
         let secured = |security, whose| secured(security, whose, connection, metrics);
         let to_destination = secured(&config.destination.security, "destination");
-        let house = House {
+        let context = Context {
             config,
             metrics,
             to_destination: &to_destination,
@@ -237,9 +237,9 @@ impl Daemon {
             .collect();
         let identity = identity(config, &peers);
         let (wanted, work) = watch::channel(None);
-        let group = start_member(&house, identity.clone(), work, &mut parts)?;
+        let group = start_member(&context, identity.clone(), work, &mut parts)?;
         let (states, cluster) =
-            start_coordinators(&house, &identity, &group, compared.clone(), &mut parts)?;
+            start_coordinators(&context, &identity, &group, compared.clone(), &mut parts)?;
         let shared = Shared {
             metrics: metrics.clone(),
             to_destination: to_destination.clone(),
@@ -281,7 +281,7 @@ impl Daemon {
             stop.clone(),
         );
         parts.spawn(listening.map(Ok));
-        let to_peers = house.to_peers;
+        let to_peers = context.to_peers;
         Ok(Self {
             parts,
             stop,
@@ -305,12 +305,13 @@ async fn drain(
         let Some(ended) = parts.join_next().await else {
             return outcome;
         };
-        outcome = outcome.and(ended.map_err(AppError::Part).flatten());
+        let ended = ended.map_err(AppError::Part).flatten();
+        outcome = outcome.and(ended);
     }
 }
 
 /// Shared by all parts of the process.
-struct House<'a> {
+struct Context<'a> {
     config: &'a Config,
     metrics: &'a Metrics,
     /// TLS and login at the destination. Shared, so that all connections count failed logins together.
@@ -319,7 +320,7 @@ struct House<'a> {
     stop: &'a CancellationToken,
 }
 
-impl House<'_> {
+impl Context<'_> {
     /// A new handle on the destination for a part that belongs to no mirror.
     fn destination(&self) -> Result<Cluster, AppError> {
         let (config, secured) = (self.config, self.to_destination);
@@ -336,11 +337,11 @@ fn secured(
     metrics: &Metrics,
 ) -> Secured {
     let limit = connection.connect_timeout;
-    Secured::new(security, whose, limit, certificate_told(metrics, whose))
+    Secured::new(security, whose, limit, expiry_observer(metrics, whose))
 }
 
 /// Sets the expiry metric of our own certificate.
-fn certificate_told(metrics: &Metrics, whose: &str) -> Told {
+fn expiry_observer(metrics: &Metrics, whose: &str) -> Told {
     let (gauges, whose) = (
         metrics.certificate_expiry_timestamp_seconds.clone(),
         whose.to_owned(),
@@ -353,7 +354,7 @@ fn listener_security(config: &Listener, metrics: &Metrics) -> Result<ListenerSec
     let tls = config
         .tls
         .as_ref()
-        .map(|tls| TlsServer::new("listener", tls, certificate_told(metrics, "listener")));
+        .map(|tls| TlsServer::new("listener", tls, expiry_observer(metrics, "listener")));
     let users = config.users_file.as_deref().map(Users::open);
     Ok(ListenerSecurity {
         tls: tls.transpose().map_err(AppError::Files)?,
@@ -366,7 +367,7 @@ fn http_access(config: &Http, metrics: &Metrics) -> Result<http::Access, AppErro
     let tls = config
         .tls
         .as_ref()
-        .map(|tls| TlsServer::new("http endpoint", tls, certificate_told(metrics, "http")));
+        .map(|tls| TlsServer::new("http endpoint", tls, expiry_observer(metrics, "http")));
     let token = config.token.as_ref().map(http::BearerToken::new);
     Ok(http::Access {
         tls: tls.transpose().map_err(AppError::Files)?,
@@ -481,23 +482,23 @@ fn state_topic(config: &Config) -> StateTopic {
 
 /// Joins the consumer group of the truemirror processes.
 fn start_member(
-    house: &House<'_>,
+    context: &Context<'_>,
     identity: Identity,
     work: watch::Receiver<Wanted>,
     parts: &mut JoinSet<Result<(), AppError>>,
 ) -> Result<GroupHandle, AppError> {
-    let (config, cluster) = (house.config, house.destination()?);
+    let (config, cluster) = (context.config, context.destination()?);
     let options = GroupOptions {
         session_timeout: config.group.session_timeout,
         state_topic: StateTopicName(config.state.topic.as_str().into()),
-        peers: house.to_peers.clone(),
+        peers: context.to_peers.clone(),
         ..GroupOptions::new(&config.group.id, identity)
     };
     let (member, group) = GroupMember::new(cluster.clone(), options, work);
     let (state, mirrors) = (&config.state, config.mirrors.iter());
     let mirrors = mirrors.map(|mirror| mirror.name.as_str());
     group.set_offer(Offer::new(&state.topic, state.partitions, mirrors));
-    let stop = house.stop.clone();
+    let stop = context.stop.clone();
     parts.spawn(async move {
         let outcome = member.run(&stop).await;
         cluster.close().await;
@@ -508,13 +509,13 @@ fn start_member(
 
 /// Starts the coordinators of the state topic.
 fn start_coordinators(
-    house: &House<'_>,
+    context: &Context<'_>,
     identity: &Identity,
     group: &GroupHandle,
     created_after: Vec<CancellationToken>,
     parts: &mut JoinSet<Result<(), AppError>>,
 ) -> Result<(Handle, Cluster), AppError> {
-    let (config, cluster) = (house.config, house.destination()?);
+    let (config, cluster) = (context.config, context.destination()?);
     let (coordinators, handle) = Coordinators::new(CoordinatorParts {
         cluster: cluster.clone(),
         topic: state_topic(config),
@@ -524,11 +525,11 @@ fn start_coordinators(
         incarnation: format!("{:016x}", random::<u64>()).into(),
         address: identity.advertised.to_string().into(),
         request_timeout: config.destination.connection.request_timeout,
-        to_peers: house.to_peers.clone(),
+        to_peers: context.to_peers.clone(),
         wall_clock_ms,
-        metrics: house.metrics.clone(),
+        metrics: context.metrics.clone(),
     });
-    let stop = house.stop.clone();
+    let stop = context.stop.clone();
     let closed = cluster.clone();
     parts.spawn(async move {
         coordinators.run(stop).await;

@@ -17,7 +17,7 @@ use crate::config::{Config, ConfigErrors};
 use crate::metrics::Metrics;
 
 /// Interval of checks for a changed file. Polling, because mounted files send no notifications.
-const LOOK_EVERY: Duration = Duration::from_secs(2);
+const POLL_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Identifies a version of the file. The inode detects a replaced link target, as in Kubernetes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -36,7 +36,7 @@ pub(super) struct Reload {
 }
 
 impl Reload {
-    /// Sends every new configuration until the stop. Logs the faults of a bad file, sets the metric, and changes nothing.
+    /// Sends every new configuration until the stop. Logs the errors of a bad file, sets the metric, and changes nothing.
     pub(super) async fn run(mut self, stop: CancellationToken) {
         self.succeeded();
         let watch = self.watch();
@@ -47,8 +47,8 @@ impl Reload {
     }
 
     async fn watch(&mut self) {
-        let mut looks = interval(LOOK_EVERY);
-        looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut polls = interval(POLL_INTERVAL);
+        polls.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut known = self.stamp().await;
         let mut last = known;
         loop {
@@ -58,7 +58,7 @@ impl Reload {
                     known = self.stamp().await;
                     last = known;
                 }
-                _ = looks.tick() => {
+                _ = polls.tick() => {
                     let now = self.stamp().await;
                     // Wait until the file stays unchanged: a program may still write it.
                     let settled = now == last;

@@ -37,8 +37,8 @@ use crate::sync::listing::Lister;
 use crate::sync::removals::Previews;
 use crate::wire::mirror_rpc::{DescribeClusterMirrorsRequest, MirrorRemovals, RemovalQuery};
 
-/// Time limit for the connection to another process, and for its answer. The status page waits meanwhile.
-const PEER_PATIENCE: Duration = Duration::from_secs(3);
+/// Time limit for the connection to another process, and for its response. The status page waits meanwhile.
+const PEER_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The data of one mirror.
 #[derive(Clone)]
@@ -195,7 +195,7 @@ impl View {
             .unwrap_or_default()
     }
 
-    /// Asks all other processes at each request.
+    /// Describes the mirrors at all other processes, at each request.
     pub(super) fn peers(&self, secured: Secured) -> http::PeersSource {
         // Not the connections of the coordinator: a missed deadline closes a connection, with the state changes on it.
         let (view, peers) = (self.clone(), Arc::new(Peers::new(secured)));
@@ -205,8 +205,8 @@ impl View {
                 .members
                 .iter()
                 .filter(|one| one.sidecar_id != view.this.sidecar_id);
-            let asked = others.map(|one| describe(Arc::clone(&peers), one.clone()));
-            Box::pin(join_all(asked))
+            let requests = others.map(|one| describe(Arc::clone(&peers), one.clone()));
+            Box::pin(join_all(requests))
         })
     }
 
@@ -263,17 +263,14 @@ impl View {
     }
 }
 
-async fn describe(peers: Arc<Peers>, member: Identity) -> http::PeerAnswer {
+async fn describe(peers: Arc<Peers>, member: Identity) -> http::PeerResponse {
     let request = DescribeClusterMirrorsRequest::default();
-    let mirrors = match peers
-        .call(&member.advertised, &request, PEER_PATIENCE)
-        .await
-    {
-        Ok(answer) if answer.error_code.is_none() => Ok(answer.mirrors),
-        Ok(answer) => Err(answer.error_code.to_string()),
+    let mirrors = match peers.call(&member.advertised, &request, PEER_TIMEOUT).await {
+        Ok(response) if response.error_code.is_none() => Ok(response.mirrors),
+        Ok(response) => Err(response.error_code.to_string()),
         Err(error) => Err(chain(&error).to_string()),
     };
-    http::PeerAnswer {
+    http::PeerResponse {
         sidecar: member.sidecar_id,
         mirrors,
     }
@@ -443,7 +440,7 @@ mod tests {
     }
 
     #[test]
-    fn brokers_without_a_sidecar_count_only_where_sidecars_say_where_they_stand() {
+    fn brokers_without_a_sidecar_count_only_if_a_member_has_a_broker_id() {
         let brokers = BTreeSet::from([1, 2, 3].map(BrokerId));
         for (members, wanted) in [
             (vec![], 0),
@@ -463,11 +460,14 @@ mod tests {
     }
 
     #[test]
-    fn a_leader_that_does_not_know_what_there_is_to_do_is_not_ready() {
+    fn a_leader_that_does_not_know_the_topics_is_not_ready() {
         let mirrors = [("a", true), ("b", false)];
         for (leads, known, said) in [(true, 2, true), (true, 1, false), (false, 2, false)] {
-            let words = unknown_work(leads, mirrors.into_iter().take(known));
-            assert_eq!(words.is_some_and(|words| words.contains("mirror b")), said);
+            let message = unknown_work(leads, mirrors.into_iter().take(known));
+            assert_eq!(
+                message.is_some_and(|message| message.contains("mirror b")),
+                said
+            );
         }
     }
 

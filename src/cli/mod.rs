@@ -10,11 +10,11 @@ pub mod plan;
 mod quoting;
 pub mod reverse;
 mod selection;
+pub mod stdin;
 pub mod strimzi;
 mod survey;
 mod tables;
 mod tools;
-pub mod typed;
 pub mod user;
 pub mod verify;
 
@@ -24,6 +24,8 @@ use std::path::PathBuf;
 use clap::{Args, CommandFactory, FromArgMatches, Parser, Subcommand};
 
 use self::operate::RemovalFlags;
+// The released path.
+pub use self::stdin as typed;
 
 /// The exit codes of every command.
 pub mod exit {
@@ -305,7 +307,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_definition_is_sound() {
+    fn clap_accepts_the_definition() {
         Cli::command().debug_assert();
     }
 
@@ -363,7 +365,7 @@ mod tests {
     }
 
     #[test]
-    fn the_config_has_a_place_by_default() {
+    fn the_config_has_a_default_path() {
         // The environment variable is not set in tests.
         let cli = Cli::try_parse_from(["truemirror", "run"]).unwrap();
         let Command::Run(args) = cli.command else {

@@ -1,4 +1,4 @@
-//! `truemirror reverse`: prints the configuration for the way back after a failover. Must not ask a cluster: `check` does.
+//! `truemirror reverse`: prints the configuration for the way back after a failover. Must not send requests: `check` does.
 
 use clap::Args;
 use toml::{Table, Value};
@@ -22,7 +22,7 @@ pub struct ReverseArgs {
 /// Why there is no configuration for the way back.
 #[derive(Debug, thiserror::Error)]
 pub enum ReverseError {
-    /// The configuration has faults.
+    /// The configuration has errors.
     #[error(transparent)]
     Config(#[from] ConfigErrors),
     /// Not one mirror.
@@ -176,7 +176,7 @@ on_gap = "fail"
 "#;
 
     #[test]
-    fn both_clusters_change_places_and_the_result_is_a_configuration() {
+    fn the_clusters_are_swapped_and_the_result_loads() {
         let there: Table = toml::from_str(FORTH).unwrap();
         let text = reversed(&there, "eu-to-us");
         let config = Config::parse("back", &text).unwrap_or_else(|error| panic!("{error}\n{text}"));

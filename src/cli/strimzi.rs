@@ -8,7 +8,7 @@ use clap::Args;
 
 use super::ConfigArgs;
 use super::mirrors::{Endpoint, UnknownMirror, selected};
-use super::survey::{self, Reached, reach};
+use super::survey::{self, Connected, connect};
 use crate::config::{Config, Mirror};
 use crate::domain::error_chain::chain;
 use crate::domain::topics::desired::{Values, Wanted};
@@ -48,8 +48,8 @@ pub enum StrimziError {
 /// See [`StrimziError`].
 pub async fn strimzi(config: &Config, args: &StrimziArgs) -> Result<String, StrimziError> {
     let mirrors = selected(config, args.mirror.as_deref())?;
-    let destination = reach(Endpoint::destination(config)).await;
-    let destination = destination.map_err(|obstacle| StrimziError::Destination(obstacle.found))?;
+    let destination = connect(Endpoint::destination(config)).await;
+    let destination = destination.map_err(|error| StrimziError::Destination(error.found))?;
     let topics = stopped_configs(config, &mirrors, &destination).await;
     destination.cluster.close().await;
     let topics = topics.map_err(StrimziError::Destination)?.into_iter();
@@ -61,10 +61,10 @@ pub async fn strimzi(config: &Config, args: &StrimziArgs) -> Result<String, Stri
 async fn stopped_configs(
     config: &Config,
     mirrors: &[&Mirror],
-    destination: &Reached,
+    destination: &Connected,
 ) -> Result<BTreeMap<Arc<str>, Values>, String> {
     let states = survey::state::read(&config.state, destination).await;
-    let states = states.map_err(|obstacle| format!("{}: {obstacle}", config.state.topic))?;
+    let states = states.map_err(|error| format!("{}: {error}", config.state.topic))?;
     let mut restored: BTreeMap<Arc<str>, Vec<Wanted>> = BTreeMap::new();
     for mirror in mirrors {
         for topic in states.topics(&mirror.name.as_str().into()).into_keys() {

@@ -83,7 +83,7 @@ mod tests {
     use crate::config::{Login, Sasl, SecretSource};
 
     #[test]
-    fn commands_name_who_we_are_to_the_cluster() {
+    fn commands_name_our_principal() {
         let server = "b:9092".parse::<Address>().unwrap();
         let tools = |security: &Security| Tools::new(std::slice::from_ref(&server), security);
         assert_eq!(

@@ -7,7 +7,7 @@ use clap::builder::{NonEmptyStringValueParser, PossibleValuesParser, TypedValueP
 use zeroize::Zeroizing;
 
 use super::quoting::key;
-use super::typed::{Input, TypedError, prompt};
+use super::stdin::{Input, StdinError, write_prompt};
 use crate::security::Role;
 use crate::wire::sasl::{CredentialError, Iterations, SALT_BYTES, ScramCredential, ScramHash};
 
@@ -39,7 +39,7 @@ fn role() -> impl TypedValueParser<Value = Role> {
 pub enum UserError {
     /// The password cannot be read.
     #[error(transparent)]
-    Typed(#[from] TypedError),
+    Typed(#[from] StdinError),
     /// The repeated password is different.
     #[error("the two passwords differ")]
     Differ,
@@ -59,7 +59,7 @@ pub fn user(args: &UserArgs) -> Result<(), UserError> {
     let credential = if args.certificate {
         None
     } else {
-        let password = ask()?;
+        let password = read_password()?;
         // `rand` uses a cryptographic generator, seeded by the system.
         let salt = rand::random::<[u8; SALT_BYTES]>();
         let iterations = Iterations::DEFAULT;
@@ -97,20 +97,20 @@ fn entry(name: &str, roles: &[Role], credential: Option<&ScramCredential>) -> Ze
 }
 
 /// Reads the password: twice and hidden from a terminal, else from one line of standard input.
-fn ask() -> Result<Zeroizing<String>, UserError> {
+fn read_password() -> Result<Zeroizing<String>, UserError> {
     let input = Input::open()?;
     let line = || Ok::<_, UserError>(input.line()?.unwrap_or_default());
     if !input.is_terminal {
         return line();
     }
-    let _unseen = input.hide()?;
-    prompt("Password: ")?;
+    let _echo_guard = input.hide()?;
+    write_prompt("Password: ")?;
     let password = line()?;
     // Refuse an empty password before the operator repeats it.
     if password.is_empty() {
         return Err(CredentialError::Password.into());
     }
-    prompt("Repeat the password: ")?;
+    write_prompt("Repeat the password: ")?;
     if *password != *line()? {
         return Err(UserError::Differ);
     }

@@ -1,4 +1,4 @@
-//! Protects the HTTP endpoint with TLS and a bearer token. Must not know what a request asks for. Must never show a token.
+//! Protects the HTTP endpoint with TLS and a bearer token. Must not know the paths. Must never show a token.
 
 use std::fmt;
 use std::path::Path;
@@ -30,7 +30,7 @@ impl BearerToken {
     /// Reads the token. Blocks for as long as the file system does.
     ///
     /// # Errors
-    /// If there is no token, or if no header can carry it. A later fault of the file is no error: the former token stays in use.
+    /// If there is no token, or if no header can carry it. A later error of the file is tolerated: the former token stays in use.
     pub fn new(source: &SecretSource) -> Result<Self, FileFault> {
         let files = source.file().map(Path::to_owned).into_iter().collect();
         let source = source.clone();
@@ -66,7 +66,7 @@ fn bearer(header: &[u8]) -> Option<&[u8]> {
         .then(|| rest.trim_ascii())
 }
 
-/// What is kept of a token, to recognize it in constant time: the time must not show how much of a wrong token was right. The library
+/// A digest that recognizes a token in constant time: the time must not show how much of a wrong token was right. The library
 /// compares only MACs in constant time, so this is a MAC with a random key.
 struct Fingerprint {
     key: hmac::Key,
@@ -125,7 +125,7 @@ mod tests {
     }
 
     #[test]
-    fn a_token_that_nobody_could_send_is_refused_and_not_shown() {
+    fn a_token_that_fits_no_header_is_refused_and_not_shown() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("token");
         for (content, part) in [

@@ -9,7 +9,7 @@ use tokio::time::{Instant, MissedTickBehavior, interval};
 use tracing::warn;
 
 use super::StatusSource;
-use super::roll::{MissingJson, Roll};
+use super::departed_members::{DepartedMembers, MissingJson};
 use crate::domain::state_topic::state::PartitionState;
 use crate::domain::status::{MirrorStatus, Status};
 
@@ -20,12 +20,12 @@ const KEPT: usize = 1440;
 /// The samples of each mirror, by its name, and the processes that earlier samples had.
 #[derive(Debug, Default)]
 pub(super) struct History {
-    mirrors: Mutex<BTreeMap<String, Line>>,
-    roll: Mutex<Roll>,
+    mirrors: Mutex<BTreeMap<String, Series>>,
+    departed: Mutex<DepartedMembers>,
 }
 
 #[derive(Debug, Default)]
-struct Line {
+struct Series {
     samples: VecDeque<Sample>,
     /// The records that each partition had mirrored at the last sample.
     counted: BTreeMap<(Arc<str>, i32), u64>,
@@ -70,7 +70,7 @@ impl Lag {
     }
 }
 
-impl Line {
+impl Series {
     fn add(&mut self, mirror: &MirrorStatus, now: Instant) {
         let counted: BTreeMap<_, _> = mirror
             .partitions
@@ -123,14 +123,14 @@ impl History {
         }
     }
 
-    fn roll(&self) -> MutexGuard<'_, Roll> {
-        self.roll.lock().unwrap_or_else(PoisonError::into_inner)
+    fn departed(&self) -> MutexGuard<'_, DepartedMembers> {
+        self.departed.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Mirrors that are not in `status` are forgotten.
     fn add(&self, status: &Status, now: Instant) {
         let members = status.group.members.iter().map(|one| one.sidecar.clone());
-        self.roll().call(members.collect(), now);
+        self.departed().update(members.collect(), now);
         let mut lines = self.mirrors.lock().unwrap_or_else(PoisonError::into_inner);
         lines.retain(|name, _| status.mirrors.iter().any(|mirror| mirror.name == *name));
         for mirror in &status.mirrors {
@@ -162,12 +162,12 @@ impl History {
         serde_json::to_vec(&HistoryJson {
             interval_seconds: EVERY.as_secs(),
             mirrors: mirrors.collect(),
-            missing_processes: self.roll().missing(now),
+            missing_processes: self.departed().missing(now),
         })
     }
 }
 
-/// Rounds to one digit: more digits would be most of the answer.
+/// Rounds to one digit: more digits would be most of the response.
 fn short(number: f64) -> f64 {
     (number * 10.0).round() / 10.0
 }

@@ -1,10 +1,10 @@
 //! The HTTP endpoint for people and Prometheus. Must not change anything, and must not wait for a Kafka cluster.
 
 mod access;
+mod departed_members;
 mod history;
 mod page;
 mod peers;
-mod roll;
 mod status_json;
 
 use std::convert::Infallible;
@@ -37,18 +37,20 @@ use tracing::{debug, info, warn};
 
 pub use self::access::{Access, BearerToken};
 use self::history::History;
-pub use self::peers::PeerAnswer;
+pub use self::peers::PeerResponse;
 use crate::domain::status::Status;
 use crate::metrics::Metrics;
 use crate::security::{Places, TlsServer};
 
-/// Answers with the current state of the process. Called off the async threads; should take milliseconds at most.
+renamed!(PeerAnswer = PeerResponse);
+
+/// Returns the current state of the process. Called off the async threads; should take milliseconds at most.
 pub type StatusSource = Arc<dyn Fn() -> Status + Send + Sync>;
 
-/// Asks the other processes for their figures. Must end within seconds.
-pub type PeersSource = Arc<dyn Fn() -> BoxFuture<'static, Vec<PeerAnswer>> + Send + Sync>;
+/// Requests the figures of the other processes. Must end within seconds.
+pub type PeersSource = Arc<dyn Fn() -> BoxFuture<'static, Vec<PeerResponse>> + Send + Sync>;
 
-/// Answers whether the process can do its work. Must be quick.
+/// Returns whether the process can do its work. Must be quick.
 pub type ReadinessSource = Arc<dyn Fn() -> Readiness + Send + Sync>;
 
 /// Brings gauges that grow with time (lag, last contact) up to date before a scrape. Called off the async threads.
@@ -57,7 +59,7 @@ pub type MetricsRefresh = Arc<dyn Fn() + Send + Sync>;
 /// Whether the process can do its own work. An unreachable source does not matter here.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Readiness {
-    /// What is still missing, in words. If this is empty, the process is ready.
+    /// A message for each unmet condition. If this is empty, the process is ready.
     pub missing: Vec<String>,
 }
 
@@ -84,7 +86,7 @@ impl fmt::Debug for Sources {
     }
 }
 
-/// Serves the clients that `access` lets in on `listener`, until `stop`. Answers in progress then get a moment to finish.
+/// Serves the clients that `access` lets in on `listener`, until `stop`. Responses in progress then get a moment to finish.
 ///
 /// # Cancel safety
 /// Dropping the future closes the listener and all connections at once.
@@ -164,13 +166,13 @@ pub async fn serve(
 }
 
 /// Most connections at the same time. Each costs memory, and more are only needed by clients that never close theirs. One address gets at
-/// most half of them, so that monitoring still finds a place.
+/// most half of them, so that monitoring still finds a slot.
 const MAX_CONNECTIONS: usize = 64;
 /// Time limit for everything before the first byte of a request.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Time limit for the head of a request, and for the silence between two requests.
 const HEAD_TIMEOUT: Duration = Duration::from_secs(30);
-/// After this time a connection is asked to end, so that a client that never reads cannot keep its place.
+/// After this time a connection is shut down, so that a client that never reads cannot keep its slot.
 const MAX_AGE: Duration = Duration::from_secs(300);
 const DRAIN: Duration = Duration::from_secs(2);
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
@@ -222,7 +224,7 @@ async fn serve_connection(
         let endpoint = Arc::clone(&endpoint);
         async move {
             let (method, path) = (request.method(), request.uri().path());
-            Ok::<_, Infallible>(endpoint.answer(method, path, request.headers()).await)
+            Ok::<_, Infallible>(endpoint.handle(method, path, request.headers()).await)
         }
     });
     let connection = http1::Builder::new()
@@ -252,7 +254,7 @@ async fn serve_connection(
 const MAX_HEAD_BYTES: usize = 16 << 10;
 
 impl Endpoint {
-    async fn answer(
+    async fn handle(
         &self,
         method: &Method,
         path: &str,
@@ -277,12 +279,14 @@ impl Endpoint {
                 | "/api/v1/history"
         );
         if known && !matches!(*method, Method::GET | Method::HEAD) {
-            let words = "only GET: nothing can be changed here\n";
-            let response = text(StatusCode::METHOD_NOT_ALLOWED, words);
+            let message = "only GET: nothing can be changed here\n";
+            let response = text(StatusCode::METHOD_NOT_ALLOWED, message);
             return with(response, ALLOW, "GET, HEAD");
         }
         match path {
-            "/" if is_page => page::response().unwrap_or_else(|error| broken(&error.to_string())),
+            "/" if is_page => {
+                page::response().unwrap_or_else(|error| internal_error(&error.to_string()))
+            }
             "/" => text(StatusCode::OK, PATHS),
             "/livez" => text(StatusCode::OK, "ok\n"),
             "/readyz" => readyz(&(self.sources.readiness)()),
@@ -300,8 +304,8 @@ impl Endpoint {
                     .await
             }
             "/api/v1/peers" => {
-                let answers = (self.sources.peers)().await;
-                self.json(headers, move || peers::encode(&answers)).await
+                let responses = (self.sources.peers)().await;
+                self.json(headers, move || peers::encode(&responses)).await
             }
             "/api/v1/history" => {
                 let history = Arc::clone(&self.history);
@@ -312,7 +316,7 @@ impl Endpoint {
         }
     }
 
-    /// Answers with JSON. Compresses it for clients that accept gzip, as browsers do: 5,000 partitions are megabytes.
+    /// Responds with JSON. Compresses it for clients that accept gzip, as browsers do: 5,000 partitions are megabytes.
     async fn json<F>(&self, headers: &HeaderMap, work: F) -> Response<Full<Bytes>>
     where
         F: FnOnce() -> Result<Vec<u8>, serde_json::Error> + Send + 'static,
@@ -350,11 +354,11 @@ impl Endpoint {
             Ok(Err(error)) => error.to_string(),
             Err(error) => error.to_string(),
         };
-        broken(&reason)
+        internal_error(&reason)
     }
 }
 
-fn broken(reason: &str) -> Response<Full<Bytes>> {
+fn internal_error(reason: &str) -> Response<Full<Bytes>> {
     warn!(error = %reason, "http answer could not be built");
     text(
         StatusCode::INTERNAL_SERVER_ERROR,
@@ -376,11 +380,12 @@ fn takes_gzip(headers: &HeaderMap) -> bool {
     })
 }
 
-/// Refuses a request without the token. The answer is the same for every path, so it does not show which paths exist.
+/// Refuses a request without the token. The response is the same for every path, so it does not show which paths exist.
 fn unauthorized() -> Response<Full<Bytes>> {
-    let words = "needs the header Authorization: Bearer TOKEN, with the token of http.token_file\n";
+    let message =
+        "needs the header Authorization: Bearer TOKEN, with the token of http.token_file\n";
     with(
-        text(StatusCode::UNAUTHORIZED, words),
+        text(StatusCode::UNAUTHORIZED, message),
         WWW_AUTHENTICATE,
         "Bearer",
     )
@@ -519,17 +524,20 @@ mod tests {
     ) -> (String, String) {
         let text = format!("{line} HTTP/1.1\r\nHost: x\r\n{headers}Connection: close\r\n\r\n");
         stream.write_all(text.as_bytes()).await.unwrap();
-        let mut answer = String::new();
-        timeout(Duration::from_secs(10), stream.read_to_string(&mut answer))
-            .await
-            .unwrap()
-            .unwrap();
-        let (head, body) = answer.split_once("\r\n\r\n").unwrap();
+        let mut response = String::new();
+        timeout(
+            Duration::from_secs(10),
+            stream.read_to_string(&mut response),
+        )
+        .await
+        .unwrap()
+        .unwrap();
+        let (head, body) = response.split_once("\r\n\r\n").unwrap();
         (head.to_owned(), body.to_owned())
     }
 
     #[tokio::test]
-    async fn every_path_answers_and_nothing_can_be_changed() {
+    async fn every_path_responds_and_is_read_only() {
         let running = start(&[]).await;
         for (line, status, part) in [
             ("GET /", 200, "/api/v1/status"),
@@ -629,7 +637,7 @@ mod tests {
     }
 
     #[test]
-    fn only_clients_that_ask_for_gzip_get_it() {
+    fn only_clients_that_accept_gzip_get_it() {
         for (accepted, wanted) in [
             ("gzip", true),
             ("deflate, GZIP;q=0.5", true),
@@ -695,7 +703,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn without_the_token_of_now_only_life_and_readiness_are_shown() {
+    async fn without_the_current_token_only_liveness_and_readiness_respond() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("token");
         std::fs::write(&path, "first-token\n").unwrap();
@@ -789,7 +797,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn over_tls_it_answers_with_the_certificate_of_now_and_not_without_tls() {
+    async fn tls_uses_the_current_certificate_and_refuses_plain_requests() {
         let dir = tempfile::tempdir().unwrap();
         let tls = certificate(dir.path());
         let told = Arc::new(std::sync::atomic::AtomicU32::new(0));
@@ -819,9 +827,9 @@ mod tests {
             .write_all(b"GET /livez HTTP/1.1\r\n\r\n")
             .await
             .unwrap();
-        let mut answer = Vec::new();
-        plain.read_to_end(&mut answer).await.ok();
-        assert!(!answer.starts_with(b"HTTP"), "{answer:?}");
+        let mut response = Vec::new();
+        plain.read_to_end(&mut response).await.ok();
+        assert!(!response.starts_with(b"HTTP"), "{response:?}");
 
         // A client without a TLS handshake does not delay the end of the process.
         let _silent = TcpStream::connect(running.addr).await.unwrap();
@@ -831,7 +839,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn connections_that_do_not_shake_hands_are_counted_and_closed_in_time() {
+    async fn connections_without_a_handshake_are_counted_and_closed_in_time() {
         let dir = tempfile::tempdir().unwrap();
         let tls = certificate(dir.path());
         let access = Access {

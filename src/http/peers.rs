@@ -1,4 +1,4 @@
-//! The JSON of `/api/v1/peers`: the figures of the other processes, with the field names of the status. Must not ask anybody.
+//! The JSON of `/api/v1/peers`: the figures of the other processes, with the field names of the status. Must not send requests.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -8,20 +8,20 @@ use serde::Serialize;
 use crate::domain::records::verification::fraction;
 use crate::wire::mirror_rpc::{DescribedMirror, DescribedMirrorPartition};
 
-/// The answer of another process to DescribeClusterMirrors.
+/// The response of another process to DescribeClusterMirrors.
 #[derive(Clone, Debug)]
-pub struct PeerAnswer {
+pub struct PeerResponse {
     /// The member id of the process.
     pub sidecar: Arc<str>,
-    /// Its mirrors, or why it did not answer.
+    /// Its mirrors, or why it did not respond.
     pub mirrors: Result<Vec<DescribedMirror>, String>,
 }
 
-pub(super) fn encode(answers: &[PeerAnswer]) -> Result<Vec<u8>, serde_json::Error> {
-    let peers = answers.iter().map(|answer| PeerJson {
-        sidecar: &answer.sidecar,
-        error: answer.mirrors.as_ref().err().map(String::as_str),
-        mirrors: answer.mirrors.iter().flatten().map(mirror).collect(),
+pub(super) fn encode(responses: &[PeerResponse]) -> Result<Vec<u8>, serde_json::Error> {
+    let peers = responses.iter().map(|response| PeerJson {
+        sidecar: &response.sidecar,
+        error: response.mirrors.as_ref().err().map(String::as_str),
+        mirrors: response.mirrors.iter().flatten().map(mirror).collect(),
     });
     serde_json::to_vec(&peers.collect::<Vec<_>>())
 }

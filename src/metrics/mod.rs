@@ -22,7 +22,7 @@ pub enum StateWrite {
     Written,
     /// The coordinator refused it.
     Refused,
-    /// The coordinator did not answer, or the outcome is unknown.
+    /// The coordinator did not respond, or the outcome is unknown.
     Unavailable,
 }
 
@@ -218,7 +218,7 @@ impl Metrics {
         Ok(metrics)
     }
 
-    /// The answer to a scrape.
+    /// The response to a scrape.
     ///
     /// # Errors
     /// A metric cannot be encoded.
@@ -318,7 +318,7 @@ mod tests {
     }
 
     #[test]
-    fn state_partitions_and_writes_are_told_apart() {
+    fn state_partitions_and_writes_have_separate_series() {
         let metrics = Metrics::new("0").unwrap();
         metrics.show_state_partitions(50, 48);
         metrics.count_state_write(StateWrite::Written);

@@ -23,8 +23,8 @@ use crate::wire::schema::Request;
 /// A call that fails as a whole.
 pub(super) type Failure = (ErrorCode, Option<Arc<str>>);
 
-fn failure(code: ErrorCode, words: impl fmt::Display) -> Failure {
-    (code, Some(words.to_string().into()))
+fn failure(code: ErrorCode, message: impl fmt::Display) -> Failure {
+    (code, Some(message.to_string().into()))
 }
 
 pub(super) fn topic_result(name: Arc<str>, outcome: Result<(), Failure>) -> MirrorTopicResult {
@@ -36,27 +36,29 @@ pub(super) fn topic_result(name: Arc<str>, outcome: Result<(), Failure>) -> Mirr
     }
 }
 
-/// Makes the answer of a changing call: an error of the whole call, or one result for each topic. The first error of a topic also stands
+/// Makes the response of a changing call: an error of the whole call, or one result for each topic. The first error of a topic also stands
 /// at the top, as in KIP-1279's prototype.
-pub(super) fn sum_up<A: TopicAnswer>(outcome: Result<Vec<MirrorTopicResult>, Failure>) -> A {
+pub(super) fn topic_response<A: TopicAnswer>(
+    outcome: Result<Vec<MirrorTopicResult>, Failure>,
+) -> A {
     match outcome {
         Ok(topics) => {
             let first = topics.iter().find(|topic| !topic.error_code.is_none());
-            let (code, words) = first.map_or((ErrorCode::NONE, None), |topic| {
+            let (code, message) = first.map_or((ErrorCode::NONE, None), |topic| {
                 (topic.error_code, topic.error_message.clone())
             });
-            A::of_topics(code, words, topics)
+            A::of_topics(code, message, topics)
         }
-        Err((code, words)) => A::refused(code, words),
+        Err((code, message)) => A::refused(code, message),
     }
 }
 
 /// The validation offset of a request that another sidecar has forwarded without a check of its own.
-const PASSED_ON: i64 = i64::MAX;
+const FORWARDED: i64 = i64::MAX;
 
 /// The offset at which the sender has checked the request. An operator names none, and means the topic as it is now.
 pub(super) fn seen_offset(request: &impl ForMirror) -> Option<i64> {
-    Some(request.validation_offset()).filter(|seen| (0..PASSED_ON).contains(seen))
+    Some(request.validation_offset()).filter(|seen| (0..FORWARDED).contains(seen))
 }
 
 pub(super) fn matcher(patterns: &[Arc<str>]) -> Result<NamePatterns, Failure> {
@@ -108,20 +110,20 @@ for_mirror! {
 }
 
 impl MirrorService {
-    /// Forwards the request if another sidecar coordinates the mirror, and returns its answer. A request with an offset is not forwarded:
+    /// Forwards the request if another sidecar coordinates the mirror, and returns its response. A request with an offset is not forwarded:
     /// either it was forwarded before, or its sender has checked it against the state up to this offset.
-    pub(super) async fn elsewhere<R: ForMirror>(&self, request: &R) -> Option<R::Response>
+    pub(super) async fn forward<R: ForMirror>(&self, request: &R) -> Option<R::Response>
     where
         R::Response: MirrorAnswer,
     {
         if request.validation_offset() >= 0 {
             return None;
         }
-        let passed_on = request.validated_at(PASSED_ON);
-        let answer = self.states.forward(request.mirror(), &passed_on).await?;
-        Some(answer.unwrap_or_else(|reason| {
-            let (code, words) = unavailable(reason);
-            R::Response::refused(code, words)
+        let forwarded = request.validated_at(FORWARDED);
+        let response = self.states.forward(request.mirror(), &forwarded).await?;
+        Some(response.unwrap_or_else(|reason| {
+            let (code, message) = unavailable(reason);
+            R::Response::refused(code, message)
         }))
     }
 
@@ -149,14 +151,14 @@ impl MirrorService {
         self.known(&mirror)?;
         let seen = seen_offset(request);
         let dry_run = request.dry_run();
-        let answers = self
+        let responses = self
             .states
             .change_topics(mirror, topics.clone(), change, seen, dry_run)
             .await
             .map_err(unavailable)?;
-        let outcomes = answers
+        let outcomes = responses
             .into_iter()
-            .map(|answer| answer.map(drop).map_err(|refusal| refused(&refusal)));
+            .map(|response| response.map(drop).map_err(|refusal| refused(&refusal)));
         Ok(topics
             .into_iter()
             .zip(outcomes)
@@ -164,7 +166,7 @@ impl MirrorService {
             .collect())
     }
 
-    /// Answers a request that names its topics one by one.
+    /// Handles a request that names its topics one by one.
     pub(super) async fn change_named<R: ForMirror>(
         &self,
         request: &R,
@@ -174,12 +176,12 @@ impl MirrorService {
     where
         R::Response: TopicAnswer,
     {
-        if let Some(answer) = self.elsewhere(request).await {
-            return answer;
+        if let Some(response) = self.forward(request).await {
+            return response;
         }
         let names = topics.iter().map(|topic| Arc::clone(&topic.topic_name));
         let names: Vec<_> = names.collect();
-        sum_up(self.change(request, names, change).await)
+        topic_response(self.change(request, names, change).await)
     }
 
     /// Stopped topics that the mirror selects, but leaves to their clients until a `start`. The mirror has no record of them.
@@ -235,12 +237,12 @@ impl MirrorService {
                 .is_none_or(|configured| configured.filter.matches(&topic));
             let other = self.mirrored_by_another(&mirror, &topic);
             if !included {
-                let words = format!(
+                let message = format!(
                     "topic {topic} is outside mirror.topics of mirror {mirror} in the configuration file; add it there first"
                 );
                 results.push(topic_result(
                     topic,
-                    Err(failure(ErrorCode::INVALID_REQUEST, words)),
+                    Err(failure(ErrorCode::INVALID_REQUEST, message)),
                 ));
             } else if let Some(other) = other {
                 let refusal = Refusal::OtherMirror(other);
@@ -338,10 +340,10 @@ impl MirrorService {
                 .iter()
                 .map(|(key, value)| (key.clone(), recovery(value)));
             let writes = writes.collect();
-            let answers = states.write(mirror, writes).await;
+            let responses = states.write(mirror, writes).await;
             let mut changed = Vec::new();
-            for ((key, _), answer) in failed.drain(..).zip(answers) {
-                match answer {
+            for ((key, _), response) in failed.drain(..).zip(responses) {
+                match response {
                     Ok(Ok(_)) => {}
                     Ok(Err(_)) if may_repeat => changed.push(key),
                     Ok(Err(refusal)) => failures.push((key.partition.topic, refused(&refusal))),
@@ -351,9 +353,9 @@ impl MirrorService {
             if changed.is_empty() {
                 break;
             }
-            let answers = states.read(mirror, changed.clone()).await;
-            for (key, answer) in changed.into_iter().zip(answers) {
-                match answer {
+            let responses = states.read(mirror, changed.clone()).await;
+            for (key, response) in changed.into_iter().zip(responses) {
+                match response {
                     Ok((Some(value), _)) if is_recoverable(&value) => failed.push((key, value)),
                     Ok(_) => {}
                     Err(reason) => failures.push((key.partition.topic, unavailable(reason))),

@@ -1,5 +1,5 @@
-//! Serves one connection: works on several requests at a time, sends the answers in the order of the requests, and waits for nothing
-//! without a deadline. Must not know what a request asks.
+//! Serves one connection: works on several requests at a time, sends the responses in the order of the requests, and waits for nothing
+//! without a deadline. Must not know the content of a request.
 //!
 //! One task does all of this. The memory that a peer can use is bounded: requests in flight by number and by bytes, and one frame that is
 //! arriving. At the bound nothing more is read, so the peer has to wait.
@@ -20,35 +20,35 @@ use tracing::debug;
 
 use super::ListenerOptions;
 use super::access::Access;
-use super::dispatch::{Answer, Dispatch};
+use super::connection_error::{ConnectionError, ErrorLog};
+use super::dispatch::{Dispatch, ResponseFrame};
 use super::frames::{FrameReader, ReadEnd};
 use super::login::{Login, Step};
-use super::rejection::{Complaints, Rejection};
 use super::service::Service;
 use crate::wire::frame::SegmentedFrame;
 
-/// What a connection is served with.
+/// The settings and handlers of one connection.
 #[derive(Debug)]
 pub(super) struct Connection<S> {
     pub(super) peer: SocketAddr,
     pub(super) dispatch: Dispatch<S>,
     pub(super) options: Arc<ListenerOptions>,
-    pub(super) complaints: Arc<Complaints>,
+    pub(super) error_log: Arc<ErrorLog>,
     pub(super) stop: CancellationToken,
 }
 
 /// Why a connection takes no further request.
 #[derive(Debug)]
-enum End {
+enum CloseReason {
     Gone,
     Idle,
     Stopped,
     Unanswerable,
-    Rejected(Rejection),
+    Rejected(ConnectionError),
 }
 
-/// The future of an answer, with the size of its request in bytes.
-type Working = BoxFuture<'static, (Answer, usize)>;
+/// The future of a response, with the size of its request in bytes.
+type Working = BoxFuture<'static, (ResponseFrame, usize)>;
 
 impl<S: Service> Connection<S> {
     /// Serves `stream` until the peer leaves, breaks a rule or is silent for too long, or until `stop`. With a `login`, the peer must log
@@ -66,11 +66,11 @@ impl<S: Service> Connection<S> {
                 outcome = timeout(limit, log_in(login, &mut frames, &mut write)) => outcome,
                 () = self.stop.cancelled() => return,
             };
-            let too_slow = Rejection::SlowLogin { after: limit };
+            let too_slow = ConnectionError::SlowLogin { after: limit };
             self.dispatch.access = match outcome.unwrap_or_else(|_| Err(too_slow.into())) {
                 Ok(access) => access,
                 Err(ReadEnd::Gone(_)) => return,
-                Err(ReadEnd::Rejected(error)) => return self.complaints.reject(self.peer, &error),
+                Err(ReadEnd::Rejected(error)) => return self.error_log.record(self.peer, &error),
             };
             debug!(peer = %self.peer, user = self.dispatch.access.name(), "logged in");
         }
@@ -88,10 +88,13 @@ impl<S: Service> Connection<S> {
         };
         let end = exchange.run(&self).await;
         debug!(peer = %self.peer, end = ?end, requests = exchange.requests, "listener connection ends");
-        if let End::Rejected(rejection) = &end {
-            self.complaints.reject(self.peer, rejection);
+        if let CloseReason::Rejected(error) = &end {
+            self.error_log.record(self.peer, error);
         }
-        if !matches!(end, End::Gone | End::Rejected(Rejection::SlowReader { .. })) {
+        if !matches!(
+            end,
+            CloseReason::Gone | CloseReason::Rejected(ConnectionError::SlowReader { .. })
+        ) {
             exchange.close(&self.options).await;
         }
     }
@@ -100,7 +103,7 @@ impl<S: Service> Connection<S> {
 /// The largest frame before a login is done: the longest has a SCRAM message in it.
 const LOGIN_FRAME_BYTES: usize = 64 * 1024;
 
-/// A failed login is answered after this pause, so that nobody can try passwords fast (Kafka's
+/// The response to a failed login waits this long, which slows down password guessing (Kafka's
 /// `connection.failed.authentication.delay.ms`).
 const REFUSAL_PAUSE: Duration = Duration::from_millis(100);
 
@@ -113,15 +116,15 @@ async fn log_in(
     loop {
         let frame = frames.next().await?;
         match login.step(frame).await? {
-            Step::Say(frame) => send(write, frame).await?,
-            Step::In(frame, access) => {
+            Step::Respond(frame) => send(write, frame).await?,
+            Step::Accept(frame, access) => {
                 send(write, frame).await?;
                 return Ok(access);
             }
-            Step::Out(frame, rejection) => {
+            Step::Refuse(frame, error) => {
                 sleep(REFUSAL_PAUSE).await;
                 send(write, frame).await?;
-                return Err(rejection.into());
+                return Err(error.into());
             }
         }
     }
@@ -150,7 +153,7 @@ struct Exchange<R, W> {
     was_taking: bool,
 }
 
-/// What was sent.
+/// The progress of one write.
 enum Sent {
     /// So many bytes of the first frame.
     Bytes(usize),
@@ -158,18 +161,18 @@ enum Sent {
     Frame,
 }
 
-/// What happened next.
+/// The next event of a connection.
 enum Event {
     Stop,
     Wrote(std::io::Result<Sent>),
-    Answered((Answer, usize)),
+    Responded((ResponseFrame, usize)),
     Frame(Result<bytes::Bytes, ReadEnd>),
     WriteDeadline,
     ReadDeadline,
 }
 
 impl<R: AsyncRead + Unpin, W: AsyncWrite + Unpin> Exchange<R, W> {
-    async fn run<S: Service>(&mut self, connection: &Connection<S>) -> End {
+    async fn run<S: Service>(&mut self, connection: &Connection<S>) -> CloseReason {
         let options = &*connection.options;
         let mut end = None;
         loop {
@@ -187,28 +190,28 @@ impl<R: AsyncRead + Unpin, W: AsyncWrite + Unpin> Exchange<R, W> {
             }
             self.was_taking = taking;
             match self.event(connection, taking, end.is_none()).await {
-                Event::Stop => end = Some(End::Stopped),
+                Event::Stop => end = Some(CloseReason::Stopped),
                 Event::Wrote(Ok(Sent::Bytes(1..))) => {}
                 Event::Wrote(Ok(Sent::Frame)) => self.sent(),
-                Event::Wrote(_) => return End::Gone,
-                Event::Answered((Some(frame), bytes)) => {
+                Event::Wrote(_) => return CloseReason::Gone,
+                Event::Responded((Some(frame), bytes)) => {
                     self.held_bytes = self.held_bytes.saturating_sub(bytes);
                     if self.out.is_empty() {
                         self.out_since = Instant::now();
                     }
                     self.out.push_back(frame);
                 }
-                // Answers go out in order, so no later answer can be sent without this one.
-                Event::Answered((None, _)) => return End::Unanswerable,
+                // Responses go out in order, so no later response can be sent without this one.
+                Event::Responded((None, _)) => return CloseReason::Unanswerable,
                 Event::WriteDeadline => {
                     let after = options.write_timeout;
-                    return End::Rejected(Rejection::SlowReader { after });
+                    return CloseReason::Rejected(ConnectionError::SlowReader { after });
                 }
                 Event::ReadDeadline => end = Some(self.too_late(options)),
                 Event::Frame(frame) => match self.take(connection, frame) {
                     Ok(()) => {}
-                    // Nobody is left to read the remaining answers.
-                    Err(End::Gone) => return End::Gone,
+                    // The peer cannot read the remaining responses.
+                    Err(CloseReason::Gone) => return CloseReason::Gone,
                     Err(reason) => end = Some(reason),
                 },
             }
@@ -228,7 +231,7 @@ impl<R: AsyncRead + Unpin, W: AsyncWrite + Unpin> Exchange<R, W> {
             biased;
             () = connection.stop.cancelled(), if open => Event::Stop,
             wrote = write_front(&mut self.write, &mut self.out), if sending => Event::Wrote(wrote),
-            Some(answer) = self.working.next() => Event::Answered(answer),
+            Some(response) = self.working.next() => Event::Responded(response),
             frame = self.frames.next(), if taking => Event::Frame(frame),
             () = sleep_until(self.out_since + options.write_timeout), if sending => Event::WriteDeadline,
             () = sleep_until(read_deadline.unwrap_or(self.quiet_since)), if taking && read_deadline.is_some() => {
@@ -245,7 +248,7 @@ impl<R: AsyncRead + Unpin, W: AsyncWrite + Unpin> Exchange<R, W> {
         if !self.working.is_empty() || !self.out.is_empty() {
             return None;
         }
-        // A new connection must send a request soon: it takes a place that another client may need.
+        // A new connection must send a request soon: it takes a slot that another client may need.
         let silence = if self.requests == 0 {
             options.frame_timeout
         } else {
@@ -254,11 +257,11 @@ impl<R: AsyncRead + Unpin, W: AsyncWrite + Unpin> Exchange<R, W> {
         Some(self.quiet_since + silence)
     }
 
-    fn too_late(&self, options: &ListenerOptions) -> End {
+    fn too_late(&self, options: &ListenerOptions) -> CloseReason {
         if self.frames.begun().is_none() && self.requests > 0 {
-            return End::Idle;
+            return CloseReason::Idle;
         }
-        End::Rejected(Rejection::SlowSender {
+        CloseReason::Rejected(ConnectionError::SlowSender {
             after: options.frame_timeout,
             got: self.frames.got(),
         })
@@ -268,17 +271,20 @@ impl<R: AsyncRead + Unpin, W: AsyncWrite + Unpin> Exchange<R, W> {
         &mut self,
         connection: &Connection<S>,
         frame: Result<bytes::Bytes, ReadEnd>,
-    ) -> Result<(), End> {
+    ) -> Result<(), CloseReason> {
         let frame = frame.map_err(|end| match end {
-            ReadEnd::Gone(_) => End::Gone,
-            ReadEnd::Rejected(rejection) => End::Rejected(rejection),
+            ReadEnd::Gone(_) => CloseReason::Gone,
+            ReadEnd::Rejected(error) => CloseReason::Rejected(error),
         })?;
         let bytes = frame.len();
-        let answer = connection.dispatch.answer(frame).map_err(End::Rejected)?;
+        let response = connection
+            .dispatch
+            .handle(frame)
+            .map_err(CloseReason::Rejected)?;
         self.requests = self.requests.saturating_add(1);
         self.held_bytes = self.held_bytes.saturating_add(bytes);
         self.working
-            .push_back(Box::pin(async move { (answer.await, bytes) }));
+            .push_back(Box::pin(async move { (response.await, bytes) }));
         Ok(())
     }
 
@@ -289,7 +295,7 @@ impl<R: AsyncRead + Unpin, W: AsyncWrite + Unpin> Exchange<R, W> {
         self.quiet_since = self.out_since;
     }
 
-    /// Closes the connection without losing the last answers. A socket that is closed with unread bytes is reset, and the reset removes
+    /// Closes the connection without losing the last responses. A socket that is closed with unread bytes is reset, and the reset removes
     /// them.
     async fn close(self, options: &ListenerOptions) {
         const READ_OVER_BYTES: u64 = 64 * 1024;
@@ -316,7 +322,7 @@ async fn write_front(
 ) -> std::io::Result<Sent> {
     match out.front_mut().filter(|frame| frame.has_remaining()) {
         Some(frame) => Ok(Sent::Bytes(write.write_buf(frame).await?)),
-        // TLS may keep something back until it is told to send.
+        // TLS can buffer bytes until a flush.
         None => {
             write.flush().await?;
             Ok(Sent::Frame)

@@ -1,4 +1,4 @@
-//! Turns a request frame into the future of its answer frame. Says which calls are offered, in which versions, and how long each may
+//! Turns a request frame into the future of its response frame. Says which calls are offered, in which versions, and how long each may
 //! take. Must not know sockets, or what a call does.
 
 use std::net::SocketAddr;
@@ -11,7 +11,7 @@ use tokio::time::timeout;
 use tracing::{debug, error, info, warn};
 
 use super::access::Access;
-use super::rejection::Rejection;
+use super::connection_error::ConnectionError;
 use super::service::{Service, for_every_call};
 use crate::metrics::Metrics;
 use crate::wire::api::api_versions::{ApiVersion, ApiVersionsRequest, ApiVersionsResponse};
@@ -22,10 +22,10 @@ use crate::wire::frame::{RequestHeader, SegmentedFrame, encode_response};
 use crate::wire::mirror_rpc::*;
 use crate::wire::schema::{Message, Request};
 
-/// The answer to one request; `None` if none can be sent, which ends the connection.
-pub(super) type Answer = Option<SegmentedFrame>;
+/// The response to one request; `None` if none can be sent, which ends the connection.
+pub(super) type ResponseFrame = Option<SegmentedFrame>;
 
-/// What is needed to answer the requests of one peer.
+/// Dispatches the requests of one peer.
 #[derive(Clone, Debug)]
 pub(super) struct Dispatch<S> {
     pub(super) service: S,
@@ -49,10 +49,10 @@ macro_rules! calls {
         }
 
         impl<S: Service> Dispatch<S> {
-            /// The future of the answer to the request in `frame`. The work begins with the first poll.
-            pub(super) fn answer(&self, frame: Bytes) -> Result<BoxFuture<'static, Answer>, Rejection> {
+            /// The future of the response to the request in `frame`. The work begins with the first poll.
+            pub(super) fn handle(&self, frame: Bytes) -> Result<BoxFuture<'static, ResponseFrame>, ConnectionError> {
                 let mut r = Reader::new(frame);
-                let header = RequestHeader::decode(&mut r).map_err(Rejection::Header)?;
+                let header = RequestHeader::decode(&mut r).map_err(ConnectionError::Header)?;
                 match header.api_key {
                     ApiVersionsRequest::API_KEY => {
                         let login = self.access.has_password();
@@ -71,7 +71,7 @@ macro_rules! calls {
                             Ok(self.call::<$request>(header, work))
                         }
                     )+
-                    api_key => Err(Rejection::UnknownApi {
+                    api_key => Err(ConnectionError::UnknownApi {
                         api_key,
                         version: header.version,
                     }),
@@ -83,21 +83,26 @@ macro_rules! calls {
 
 for_every_call!(calls);
 
-pub(super) fn body<R: Request>(header: &RequestHeader, r: &mut Reader) -> Result<R, Rejection> {
+pub(super) fn body<R: Request>(
+    header: &RequestHeader,
+    r: &mut Reader,
+) -> Result<R, ConnectionError> {
     let (api, api_key, version) = (R::NAME, R::API_KEY, header.version);
     if !R::VERSIONS.contains(&version) {
-        return Err(Rejection::UnsupportedVersion {
+        return Err(ConnectionError::UnsupportedVersion {
             api,
             api_key,
             version,
         });
     }
-    header.decode_body(r).map_err(|source| Rejection::Body {
-        api,
-        api_key,
-        version,
-        source,
-    })
+    header
+        .decode_body(r)
+        .map_err(|source| ConnectionError::Body {
+            api,
+            api_key,
+            version,
+            source,
+        })
 }
 
 /// True for calls that change what is mirrored. The log says who made them.
@@ -113,7 +118,7 @@ fn changes(api_key: i16) -> bool {
     .contains(&api_key)
 }
 
-/// Answers ApiVersions. An unknown version of this request gets an answer in version 0, with UNSUPPORTED_VERSION and the supported range
+/// Handles ApiVersions. An unknown version of this request gets a response in version 0, with UNSUPPORTED_VERSION and the supported range
 /// (KIP-511, `ApiVersionsRequest.getErrorResponse`); its body is not read.
 pub(super) fn versions(
     metrics: &Metrics,
@@ -121,7 +126,7 @@ pub(super) fn versions(
     login: bool,
     header: &RequestHeader,
     r: &mut Reader,
-) -> Result<Answer, Rejection> {
+) -> Result<ResponseFrame, ConnectionError> {
     let known = ApiVersionsRequest::VERSIONS.contains(&header.version);
     let (version, response) = if known {
         let request: ApiVersionsRequest = body(header, r)?;
@@ -151,10 +156,13 @@ pub(super) fn versions(
 
 impl<S: Service> Dispatch<S> {
     /// True if the user of this connection may make this call.
-    fn allows(&self, api_key: i16) -> Result<bool, Rejection> {
-        let roles = self.access.roles().ok_or_else(|| Rejection::UserChanged {
-            user: self.access.name().to_owned(),
-        })?;
+    fn allows(&self, api_key: i16) -> Result<bool, ConnectionError> {
+        let roles = self
+            .access
+            .roles()
+            .ok_or_else(|| ConnectionError::UserChanged {
+                user: self.access.name().to_owned(),
+            })?;
         Ok(if api_key == WriteMirrorStatesRequest::API_KEY {
             roles.may_write_states()
         } else if changes(api_key) {
@@ -175,28 +183,31 @@ impl<S: Service> Dispatch<S> {
         };
         let (api, user) = (R::NAME, self.access.name());
         warn!(peer = %self.peer, user, api, "call refused, the user lacks the role {role}");
-        let words = format!("{api} needs the role {role}, which user {user:?} does not have");
-        R::Response::refused(ErrorCode::CLUSTER_AUTHORIZATION_FAILED, Some(words.into()))
+        let message = format!("{api} needs the role {role}, which user {user:?} does not have");
+        R::Response::refused(
+            ErrorCode::CLUSTER_AUTHORIZATION_FAILED,
+            Some(message.into()),
+        )
     }
 
     fn call<R: Request>(
         &self,
         header: RequestHeader,
         work: impl Future<Output = R::Response> + Send + 'static,
-    ) -> BoxFuture<'static, Answer>
+    ) -> BoxFuture<'static, ResponseFrame>
     where
         R::Response: MirrorAnswer,
     {
         let (limit, peer, metrics) = (self.answer_timeout, self.peer, self.metrics.clone());
         let access = self.access.clone();
-        let refuse = |code, words: String| R::Response::refused(code, Some(words.into()));
+        let refuse = |code, message: String| R::Response::refused(code, Some(message.into()));
         let answering = async move {
             let response = timeout(limit, work).await.unwrap_or_else(|_| {
-                let words = format!(
+                let message = format!(
                     "no answer within {}; the outcome of the request is unknown",
                     humantime::format_duration(limit)
                 );
-                refuse(ErrorCode::REQUEST_TIMED_OUT, words)
+                refuse(ErrorCode::REQUEST_TIMED_OUT, message)
             });
             let code = response.error_code();
             count::<R>(&metrics, code);
@@ -212,11 +223,11 @@ impl<S: Service> Dispatch<S> {
                 encode_response::<R>(response, header.version, header.correlation_id)
             };
             encode(&response)
-                .or_else(|fault| {
-                    error!(peer = %peer, api = R::NAME, error = %fault, "answer cannot be written");
+                .or_else(|error| {
+                    error!(peer = %peer, api = R::NAME, error = %error, "answer cannot be written");
                     encode(&refuse(
                         ErrorCode::UNKNOWN_SERVER_ERROR,
-                        format!("the answer cannot be written: {fault}"),
+                        format!("the answer cannot be written: {error}"),
                     ))
                 })
                 .ok()
@@ -242,7 +253,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_offered_is_ours_and_api_versions() {
+    fn only_mirror_calls_and_api_versions_are_offered() {
         let offered = offered(false);
         let keys: Vec<i16> = offered.iter().map(|range| range.api_key).collect();
         assert_eq!(keys, [18, 95, 96, 98, 99, 100, 101, 102, 103, 104, 106]);

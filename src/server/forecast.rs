@@ -1,4 +1,4 @@
-//! Answers what a failover would lose if the source died now. Must not ask a cluster itself: the source of forecasts does.
+//! Reports what a failover would lose if the source died now. Must not send requests: the source of forecasts does.
 
 use std::fmt;
 use std::sync::Arc;
@@ -25,7 +25,7 @@ impl fmt::Debug for Forecasts {
 }
 
 impl Forecasts {
-    /// Asks `source` for each forecast.
+    /// Calls `source` for each forecast.
     pub fn new(
         source: impl Fn(&str) -> Option<BoxFuture<'static, Forecast>> + Send + Sync + 'static,
     ) -> Self {
@@ -39,11 +39,11 @@ impl Forecasts {
 
     /// The forecasts of these mirrors. Leaves out mirrors that this process does not have.
     pub(super) async fn of(&self, mirrors: impl Iterator<Item = &Arc<str>>) -> Vec<MirrorForecast> {
-        let asked = mirrors.filter_map(|mirror| {
+        let pending = mirrors.filter_map(|mirror| {
             let forecast = (self.0)(mirror)?;
             Some(async move { described(Arc::clone(mirror), forecast.await) })
         });
-        join_all(asked).await
+        join_all(pending).await
     }
 }
 

@@ -6,7 +6,7 @@ use bytes::{Buf, Bytes, BytesMut};
 use tokio::io::{AsyncRead, AsyncReadExt};
 use tokio::time::Instant;
 
-use super::rejection::Rejection;
+use super::connection_error::ConnectionError;
 use crate::wire::frame::{LENGTH_BYTES, checked_length};
 
 /// Least bytes to reserve before a read, so that one read can take several small requests.
@@ -23,7 +23,7 @@ pub(super) enum ReadEnd {
     Gone(#[source] Option<io::Error>),
     /// The bytes are no frame.
     #[error(transparent)]
-    Rejected(#[from] Rejection),
+    Rejected(#[from] ConnectionError),
 }
 
 /// Reads the frames of one peer.
@@ -87,12 +87,12 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
     }
 
     /// Takes a complete frame from the buffer, or returns how many bytes it lacks at least.
-    fn whole(&mut self) -> Result<Result<Bytes, usize>, Rejection> {
+    fn whole(&mut self) -> Result<Result<Bytes, usize>, ConnectionError> {
         let Some(prefix) = self.buffer.first_chunk::<LENGTH_BYTES>() else {
             return Ok(Err(LENGTH_BYTES.saturating_sub(self.buffer.len())));
         };
         let length = checked_length(*prefix, self.max_frame_bytes)
-            .map_err(|error| Rejection::of_length(*prefix, error))?;
+            .map_err(|error| ConnectionError::of_length(*prefix, error))?;
         let wanted = length.saturating_add(LENGTH_BYTES);
         if let Some(missing) = wanted
             .checked_sub(self.buffer.len())

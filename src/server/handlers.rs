@@ -1,13 +1,13 @@
-//! Answers the mirror calls: asks the coordinators to change states, and shows what this process knows. Must not know sockets. Must not
+//! Handles the mirror calls: passes state changes to the coordinators, and describes the mirrors. Must not know sockets. Must not
 //! decide about a change: `domain::shard` does.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use super::changes::sum_up;
+use super::changes::topic_response;
+use super::describe::of_mirror;
 use super::mirror_service::MirrorService;
 use super::service::Service;
-use super::show::of_mirror;
 use crate::coordinator::Unavailable;
 use crate::coordinator::messages::{
     generation_of, read_result, refused, unavailable, write_of, write_result,
@@ -29,9 +29,9 @@ use crate::wire::mirror_rpc::{
 };
 
 /// True if a record may contain these names, and a partition may have this index.
-fn is_sound(mirror: &str, topic: &str, index: i32) -> bool {
-    let sound = |name: &str| (1..=249).contains(&name.len());
-    sound(mirror) && sound(topic) && index >= 0
+fn is_valid(mirror: &str, topic: &str, index: i32) -> bool {
+    let valid = |name: &str| (1..=249).contains(&name.len());
+    valid(mirror) && valid(topic) && index >= 0
 }
 
 impl Service for MirrorService {
@@ -39,9 +39,9 @@ impl Service for MirrorService {
         &self,
         request: StartMirrorTopicsRequest,
     ) -> StartMirrorTopicsResponse {
-        match self.elsewhere(&request).await {
-            Some(answer) => answer,
-            None => sum_up(self.start(request).await),
+        match self.forward(&request).await {
+            Some(response) => response,
+            None => topic_response(self.start(request).await),
         }
     }
 
@@ -49,9 +49,9 @@ impl Service for MirrorService {
         &self,
         request: StopMirrorTopicsRequest,
     ) -> StopMirrorTopicsResponse {
-        match self.elsewhere(&request).await {
-            Some(answer) => answer,
-            None => sum_up(self.stop(request).await),
+        match self.forward(&request).await {
+            Some(response) => response,
+            None => topic_response(self.stop(request).await),
         }
     }
 
@@ -75,15 +75,15 @@ impl Service for MirrorService {
         &self,
         request: RecoverMirrorTopicsRequest,
     ) -> RecoverMirrorTopicsResponse {
-        sum_up(self.recover(request).await)
+        topic_response(self.recover(request).await)
     }
 
     async fn delete_cluster_mirror(
         &self,
         request: DeleteClusterMirrorRequest,
     ) -> DeleteClusterMirrorResponse {
-        if let Some(answer) = self.elsewhere(&request).await {
-            return answer;
+        if let Some(response) = self.forward(&request).await {
+            return response;
         }
         let mirror = request.mirror_name;
         let model = self.states.model();
@@ -219,20 +219,20 @@ impl Service for MirrorService {
                 .iter()
                 .map(|partition| partition.partition_index)
                 .collect();
-            if !indexes.iter().all(|index| is_sound(&mirror, &name, *index)) {
+            if !indexes.iter().all(|index| is_valid(&mirror, &name, *index)) {
                 return malformed();
             }
             let keys = indexes
                 .iter()
                 .map(|index| MirrorPartition::new(&mirror, &name, *index))
                 .collect();
-            let answers = self.states.read_here(keys).await;
+            let responses = self.states.read_here(keys).await;
             topics.push(ReadMirrorStatesTopicResult {
                 name,
                 partitions: indexes
                     .into_iter()
-                    .zip(answers)
-                    .map(|(index, answer)| read_result(index, answer))
+                    .zip(responses)
+                    .map(|(index, response)| read_result(index, response))
                     .collect(),
             });
         }
@@ -255,21 +255,21 @@ impl Service for MirrorService {
                 .iter()
                 .map(|partition| {
                     let index = partition.partition_index;
-                    let sound = is_sound(&mirror, &name, index);
-                    let write = write_of(partition).filter(|_| sound)?;
+                    let valid = is_valid(&mirror, &name, index);
+                    let write = write_of(partition).filter(|_| valid)?;
                     Some((MirrorPartition::new(&mirror, &name, index), write))
                 })
                 .collect();
             let Some(writes) = writes else {
                 return malformed();
             };
-            let answers = self.states.write_here_as(generation, writes).await;
+            let responses = self.states.write_here_as(generation, writes).await;
             topics.push(WriteMirrorStatesTopicResult {
                 partitions: topic
                     .partitions
                     .iter()
-                    .zip(answers)
-                    .map(|(partition, answer)| write_result(partition.partition_index, answer))
+                    .zip(responses)
+                    .map(|(partition, response)| write_result(partition.partition_index, response))
                     .collect(),
                 name,
             });

@@ -1,5 +1,5 @@
 //! The login of a peer: Kafka's SASL calls, step by step, before any other call. Must not read or write. Must not show which users exist:
-//! an unknown user gets the same answer as a wrong password.
+//! an unknown user gets the same response as a wrong password.
 
 use std::fmt;
 use std::net::SocketAddr;
@@ -11,8 +11,8 @@ use bytes::Bytes;
 use tokio::sync::Semaphore;
 
 use super::access::Access;
+use super::connection_error::ConnectionError;
 use super::dispatch::{body, versions};
-use super::rejection::Rejection;
 use crate::metrics::Metrics;
 use crate::security::{Users, Watched};
 use crate::wire::api::api_versions::ApiVersionsRequest;
@@ -26,24 +26,24 @@ use crate::wire::frame::{RequestHeader, SegmentedFrame, encode_response};
 use crate::wire::sasl::{Mechanism, ScramCredential, ScramHash, ScramServer, plain};
 use crate::wire::schema::Request;
 
-/// Most requests of a login: versions, mechanism, a message or two, and room for a client that asks twice.
+/// Most requests of a login: versions, mechanism, a message or two, and room for a client that repeats a request.
 const MOST_REQUESTS: u32 = 10;
 
 /// Passwords that are hashed at the same time, each on a thread of its own for some milliseconds.
 static HASHING: Semaphore = Semaphore::const_new(2);
 
-/// What to do after a request.
+/// The action after a request.
 pub(super) enum Step {
-    /// Send this answer, and wait for the next request.
-    Say(SegmentedFrame),
-    /// Send this answer: the peer is logged in.
-    In(SegmentedFrame, Access),
-    /// Send this answer, and close the connection.
-    Out(SegmentedFrame, Rejection),
+    /// Send this response, and wait for the next request.
+    Respond(SegmentedFrame),
+    /// Send this response: the peer is logged in.
+    Accept(SegmentedFrame, Access),
+    /// Send this response, and close the connection.
+    Refuse(SegmentedFrame, ConnectionError),
 }
 
 /// How far a login is.
-enum Stage {
+enum State {
     Mechanism,
     Plain,
     Scram,
@@ -61,7 +61,7 @@ pub(super) struct Login {
     peer: SocketAddr,
     /// True over TLS: only then may a peer send its password in clear text.
     secure: bool,
-    stage: Stage,
+    state: State,
     requests: u32,
 }
 
@@ -85,7 +85,7 @@ impl Login {
             metrics,
             peer,
             secure,
-            stage: Stage::Mechanism,
+            state: State::Mechanism,
             requests: 0,
         }
     }
@@ -98,18 +98,18 @@ impl Login {
         }
     }
 
-    /// Handles the request in `frame`. A call that is no part of a login gets no answer.
-    pub(super) async fn step(&mut self, frame: Bytes) -> Result<Step, Rejection> {
+    /// Handles the request in `frame`. A call that is no part of a login gets no response.
+    pub(super) async fn step(&mut self, frame: Bytes) -> Result<Step, ConnectionError> {
         self.requests = self.requests.saturating_add(1);
         if self.requests > MOST_REQUESTS {
-            return Err(Rejection::Login("it takes too many requests"));
+            return Err(ConnectionError::Login("it takes too many requests"));
         }
         let mut r = Reader::new(frame);
-        let header = RequestHeader::decode(&mut r).map_err(Rejection::Header)?;
+        let header = RequestHeader::decode(&mut r).map_err(ConnectionError::Header)?;
         match header.api_key {
             ApiVersionsRequest::API_KEY => {
                 let frame = versions(&self.metrics, self.peer, true, &header, &mut r)?;
-                frame.map(Step::Say).ok_or(Rejection::Unwritable)
+                frame.map(Step::Respond).ok_or(ConnectionError::Unwritable)
             }
             SaslHandshakeRequest::API_KEY => {
                 let request: SaslHandshakeRequest = body(&header, &mut r)?;
@@ -119,7 +119,7 @@ impl Login {
                 let request: SaslAuthenticateRequest = body(&header, &mut r)?;
                 self.authenticate(&header, &request.auth_bytes.0).await
             }
-            api_key => Err(Rejection::NotLoggedIn { api_key }),
+            api_key => Err(ConnectionError::NotLoggedIn { api_key }),
         }
     }
 
@@ -127,15 +127,15 @@ impl Login {
         &mut self,
         header: &RequestHeader,
         request: &SaslHandshakeRequest,
-    ) -> Result<Step, Rejection> {
+    ) -> Result<Step, ConnectionError> {
         let offered = self.mechanisms();
         let wanted = offered
             .iter()
             .find(|offered| offered.name() == &*request.mechanism);
-        self.stage = match wanted {
-            Some(Mechanism::Plain) => Stage::Plain,
-            Some(_) => Stage::Scram,
-            None => Stage::Mechanism,
+        self.state = match wanted {
+            Some(Mechanism::Plain) => State::Plain,
+            Some(_) => State::Scram,
+            None => State::Mechanism,
         };
         let error_code = match wanted {
             // After a handshake of version 0, messages would come without Kafka's frames. No client does that any more (KIP-152).
@@ -143,36 +143,36 @@ impl Login {
             Some(_) => ErrorCode::NONE,
             None => ErrorCode::UNSUPPORTED_SASL_MECHANISM,
         };
-        let answer = SaslHandshakeResponse {
+        let response = SaslHandshakeResponse {
             error_code,
             mechanisms: offered.iter().map(|known| known.name().into()).collect(),
         };
-        encode_response::<SaslHandshakeRequest>(&answer, header.version, header.correlation_id)
-            .map(Step::Say)
-            .map_err(|_| Rejection::Unwritable)
+        encode_response::<SaslHandshakeRequest>(&response, header.version, header.correlation_id)
+            .map(Step::Respond)
+            .map_err(|_| ConnectionError::Unwritable)
     }
 
     async fn authenticate(
         &mut self,
         header: &RequestHeader,
         message: &[u8],
-    ) -> Result<Step, Rejection> {
-        match std::mem::replace(&mut self.stage, Stage::Mechanism) {
-            Stage::Mechanism => Err(Rejection::Login("it begins without a mechanism")),
-            Stage::Plain => self.plain(header, message).await,
-            Stage::Scram => self.challenge(header, message).await,
-            Stage::Proof {
+    ) -> Result<Step, ConnectionError> {
+        match std::mem::replace(&mut self.state, State::Mechanism) {
+            State::Mechanism => Err(ConnectionError::Login("it begins without a mechanism")),
+            State::Plain => self.plain(header, message).await,
+            State::Scram => self.challenge(header, message).await,
+            State::Proof {
                 server,
                 user,
                 is_known,
             } => match server.verify(message) {
-                Ok(last) if is_known => self.let_in(header, &user, last),
+                Ok(last) if is_known => self.accept(header, &user, last),
                 _ => refuse(header),
             },
         }
     }
 
-    async fn plain(&self, header: &RequestHeader, message: &[u8]) -> Result<Step, Rejection> {
+    async fn plain(&self, header: &RequestHeader, message: &[u8]) -> Result<Step, ConnectionError> {
         let Ok(login) = plain::decode(message) else {
             return refuse(header);
         };
@@ -186,7 +186,7 @@ impl Login {
                 .await
                 .unwrap_or(false);
         if matches && known {
-            self.let_in(header, &name, Vec::new())
+            self.accept(header, &name, Vec::new())
         } else {
             refuse(header)
         }
@@ -196,7 +196,7 @@ impl Login {
         &mut self,
         header: &RequestHeader,
         message: &[u8],
-    ) -> Result<Step, Rejection> {
+    ) -> Result<Step, ConnectionError> {
         let Ok((mut server, user)) = ScramServer::start(ScramHash::Sha512, message) else {
             return refuse(header);
         };
@@ -205,12 +205,12 @@ impl Login {
         let Ok(challenge) = server.challenge(&credential, &nonce) else {
             return refuse(header);
         };
-        self.stage = Stage::Proof {
+        self.state = State::Proof {
             server: Box::new(server),
             user,
             is_known,
         };
-        say(header, challenge).map(Step::Say)
+        challenge_response(header, challenge).map(Step::Respond)
     }
 
     /// The credential to check a password against, and whether the user exists. No password fits the credential of an unknown user.
@@ -227,37 +227,45 @@ impl Login {
         }
     }
 
-    fn let_in(&self, header: &RequestHeader, name: &str, last: Vec<u8>) -> Result<Step, Rejection> {
+    fn accept(
+        &self,
+        header: &RequestHeader,
+        name: &str,
+        last: Vec<u8>,
+    ) -> Result<Step, ConnectionError> {
         match Access::of(name, &self.users) {
-            Some(access) => Ok(Step::In(say(header, last)?, access)),
+            Some(access) => Ok(Step::Accept(challenge_response(header, last)?, access)),
             None => refuse(header),
         }
     }
 }
 
-fn say(header: &RequestHeader, message: Vec<u8>) -> Result<SegmentedFrame, Rejection> {
-    let answer = SaslAuthenticateResponse {
+fn challenge_response(
+    header: &RequestHeader,
+    message: Vec<u8>,
+) -> Result<SegmentedFrame, ConnectionError> {
+    let response = SaslAuthenticateResponse {
         auth_bytes: AuthBytes(message.into()),
         ..SaslAuthenticateResponse::default()
     };
-    encode(header, &answer)
+    encode(header, &response)
 }
 
-/// Refuses a login. The words are the same for every cause.
-fn refuse(header: &RequestHeader) -> Result<Step, Rejection> {
-    let answer = SaslAuthenticateResponse {
+/// Refuses a login. The message is the same for every cause.
+fn refuse(header: &RequestHeader) -> Result<Step, ConnectionError> {
+    let response = SaslAuthenticateResponse {
         error_code: ErrorCode::SASL_AUTHENTICATION_FAILED,
         error_message: Some("the login failed".into()),
         ..SaslAuthenticateResponse::default()
     };
-    let rejection = Rejection::Login("the user name or the password is wrong");
-    Ok(Step::Out(encode(header, &answer)?, rejection))
+    let error = ConnectionError::Login("the user name or the password is wrong");
+    Ok(Step::Refuse(encode(header, &response)?, error))
 }
 
 fn encode(
     header: &RequestHeader,
-    answer: &SaslAuthenticateResponse,
-) -> Result<SegmentedFrame, Rejection> {
-    encode_response::<SaslAuthenticateRequest>(answer, header.version, header.correlation_id)
-        .map_err(|_| Rejection::Unwritable)
+    response: &SaslAuthenticateResponse,
+) -> Result<SegmentedFrame, ConnectionError> {
+    encode_response::<SaslAuthenticateRequest>(response, header.version, header.correlation_id)
+        .map_err(|_| ConnectionError::Unwritable)
 }

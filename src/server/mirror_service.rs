@@ -1,4 +1,4 @@
-//! The parts of this process that are needed to answer mirror calls. Must not answer a call.
+//! The parts of this process that the mirror calls need. Must not handle a call.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -39,13 +39,13 @@ pub struct ConfiguredMirror {
 /// The mirrors that this process's file has now.
 pub type MirrorsSource = Arc<dyn Fn() -> Vec<ConfiguredMirror> + Send + Sync>;
 
-/// What this process shows of itself.
+/// The status of this process.
 pub type StatusSource = Arc<dyn Fn() -> Status + Send + Sync>;
 
 /// The other processes of the destination, and this one.
 pub type MembersSource = Arc<dyn Fn() -> Vec<MirrorMember> + Send + Sync>;
 
-/// The calls, answered by this process. Cheap to clone.
+/// Handles the mirror calls in this process. Cheap to clone.
 #[derive(Clone)]
 pub struct MirrorService {
     pub(super) states: Handle,

@@ -1,21 +1,21 @@
 //! The listener for peers and operators: Kafka's protocol with the mirror calls of KIP-1279. Must not know what a call does: a
 //! [`Service`] does.
 //!
-//! The listener is no Kafka broker. Its first answer shows an ordinary client that no call it needs is offered. The client's next request
+//! The listener is no Kafka broker. Its first response shows an ordinary client that no call it needs is offered. The client's next request
 //! closes the connection.
 
 mod access;
 mod changes;
 mod connection;
+mod connection_error;
+mod describe;
 mod dispatch;
 mod forecast;
 mod frames;
 mod handlers;
 mod login;
 mod mirror_service;
-mod rejection;
 mod service;
-mod show;
 mod stop;
 
 use std::sync::Arc;
@@ -30,6 +30,7 @@ use tracing::{debug, info, warn};
 use self::access::Access;
 pub use self::access::ListenerSecurity;
 use self::connection::Connection;
+use self::connection_error::{ConnectionError, ErrorLog};
 use self::dispatch::Dispatch;
 pub use self::forecast::Forecasts;
 use self::login::Login;
@@ -37,7 +38,6 @@ pub(crate) use self::mirror_service::Sources;
 pub use self::mirror_service::{
     ConfiguredMirror, MembersSource, MirrorService, MirrorsSource, StatusSource,
 };
-use self::rejection::{Complaints, Rejection};
 pub use self::service::Service;
 use crate::config::Limits;
 use crate::host::{Listener, Stream};
@@ -59,11 +59,11 @@ pub struct ListenerOptions {
     pub login_timeout: Duration,
     /// Silence between two requests.
     pub idle_timeout: Duration,
-    /// From a request to its answer; then the answer is REQUEST_TIMED_OUT.
+    /// From a request to its response; then the response is REQUEST_TIMED_OUT.
     pub answer_timeout: Duration,
-    /// From an answer to its last byte.
+    /// From a response to its last byte.
     pub write_timeout: Duration,
-    /// How long a connection that we close is still read, so that the peer gets the last answers.
+    /// How long a connection that we close is still read, so that the peer gets the last responses.
     pub linger: Duration,
 }
 
@@ -115,8 +115,8 @@ pub(crate) async fn serve_port<S: Service>(
     }
     let options = Arc::new(options);
     let security = Arc::new(security);
-    let (mut looking, mut next_look) = (None, Instant::now() + USERS_LOOK);
-    let complaints = Arc::new(Complaints::new(metrics.clone()));
+    let (mut reloading, mut next_reload) = (None, Instant::now() + USERS_RELOAD_INTERVAL);
+    let error_log = Arc::new(ErrorLog::new(metrics.clone()));
     let places = Places::new(options.connections);
     let mut connections = JoinSet::new();
     loop {
@@ -124,15 +124,15 @@ pub(crate) async fn serve_port<S: Service>(
             biased;
             () = stop.cancelled() => break,
             Some(_) = connections.join_next() => continue,
-            () = sleep_until(next_look) => {
-                // A task of its own reads the file, so that new connections do not wait. Only one such task runs. Faults of the file are
+            () = sleep_until(next_reload) => {
+                // A task of its own reads the file, so that new connections do not wait. Only one such task runs. Errors of the file are
                 // logged there.
                 if let Some(users) = security.users.clone()
-                    && looking.as_ref().is_none_or(AbortHandle::is_finished)
+                    && reloading.as_ref().is_none_or(AbortHandle::is_finished)
                 {
-                    looking = Some(connections.spawn(async move { drop(users.current().await) }));
+                    reloading = Some(connections.spawn(async move { drop(users.current().await) }));
                 }
-                next_look = Instant::now() + USERS_LOOK;
+                next_reload = Instant::now() + USERS_RELOAD_INTERVAL;
                 continue;
             }
             accepted = listener.accept() => accepted,
@@ -151,7 +151,7 @@ pub(crate) async fn serve_port<S: Service>(
         let open = match places.take(peer.ip()) {
             Ok(place) => Open::new(place, &metrics),
             Err(none) => {
-                complaints.reject(peer, &none.into());
+                error_log.record(peer, &none.into());
                 continue;
             }
         };
@@ -165,12 +165,12 @@ pub(crate) async fn serve_port<S: Service>(
                 answer_timeout: options.answer_timeout,
             },
             options: Arc::clone(&options),
-            complaints: Arc::clone(&complaints),
+            error_log: Arc::clone(&error_log),
             stop: stop.clone(),
         };
         let security = Arc::clone(&security);
         connections.spawn(async move {
-            greet(connection, stream, &security).await;
+            accept_connection(connection, stream, &security).await;
             drop(open);
         });
     }
@@ -186,8 +186,8 @@ pub(crate) async fn serve_port<S: Service>(
     }
 }
 
-/// Knows the user by the certificate, if there is one, and serves the connection.
-async fn greet<S: Service>(
+/// Completes the TLS handshake, identifies the user by a certificate if there is one, and serves the connection.
+async fn accept_connection<S: Service>(
     mut connection: Connection<S>,
     stream: Box<dyn Stream>,
     security: &ListenerSecurity,
@@ -206,7 +206,7 @@ async fn greet<S: Service>(
         accepted = timeout(after, tls.accept(stream)) => accepted,
         () = connection.stop.cancelled() => return,
     };
-    let rejection = match accepted {
+    let error = match accepted {
         Ok(Ok(stream)) => {
             let shown = TlsServer::shown(&stream);
             let known = shown.as_ref().zip(security.users.as_ref());
@@ -221,14 +221,14 @@ async fn greet<S: Service>(
             }
             return;
         }
-        Ok(Err(fault)) => Rejection::TlsHandshake(fault),
-        Err(_) => Rejection::SlowHandshake { after },
+        Ok(Err(error)) => ConnectionError::TlsHandshake(error),
+        Err(_) => ConnectionError::SlowHandshake { after },
     };
-    connection.complaints.reject(connection.peer, &rejection);
+    connection.error_log.record(connection.peer, &error);
 }
 
 /// How often the users file is read: a removed user loses access this soon.
-const USERS_LOOK: Duration = Duration::from_secs(5);
+const USERS_RELOAD_INTERVAL: Duration = Duration::from_secs(5);
 
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 const DRAIN: Duration = Duration::from_secs(2);

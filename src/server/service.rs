@@ -13,8 +13,8 @@ use crate::wire::mirror_rpc::{
 /// Declares the trait, and the list of all calls, in one place.
 macro_rules! services {
     ($( $(#[$meta:meta])* $method:ident: $request:ident => $response:ident; )+) => {
-        /// Answers mirror calls. A request is well formed, but its values are not checked: names may be empty, numbers negative, lists
-        /// long or with repetitions. A service answers impossible values with INVALID_REQUEST.
+        /// Handles mirror calls. A request is well formed, but its values are not checked: names may be empty, numbers negative, lists
+        /// long or with repetitions. A service refuses impossible values with INVALID_REQUEST.
         ///
         /// # Cancel safety
         /// A call is dropped in the middle if its peer leaves or its time is over. Work that must be finished belongs to a task of the

@@ -1,5 +1,5 @@
-//! Answers a stop. Lists a living source first, so that the stop also copies the topics and partitions that the source added since the
-//! last refresh. Must not ask a cluster itself, nor decide: `domain::failover::additions` and `domain::shard` do.
+//! Handles a stop. Lists a living source first, so that the stop also copies the topics and partitions that the source added since the
+//! last refresh. Must not send requests, nor decide: `domain::failover::additions` and `domain::shard` do.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -18,7 +18,7 @@ use crate::domain::state_topic::values::{Addition, MirrorPartition};
 use crate::wire::mirror_rpc::{MirrorTopicResult, StopMirrorTopicsRequest};
 
 /// The stop of recorded topics waits this long for the listing. After that the stop begins, and the mirror's coordinator goes on listing.
-const PROMPT: Duration = Duration::from_millis(500);
+const LISTING_WAIT: Duration = Duration::from_millis(500);
 
 type Outcomes = BTreeMap<Arc<str>, Result<(), Failure>>;
 
@@ -37,13 +37,13 @@ impl MirrorService {
 
         let listing = self.sources.as_ref().and_then(|all| all.list(mirror));
         let mut listing = listing.unwrap_or_else(|| async { Listing::Gone }.boxed());
-        let prompt = timeout(PROMPT, &mut listing).await.ok();
-        if let (Some(Listing::Topics(_)), Some(sources)) = (&prompt, &self.sources)
+        let early = timeout(LISTING_WAIT, &mut listing).await.ok();
+        if let (Some(Listing::Topics(_)), Some(sources)) = (&early, &self.sources)
             && !request.dry_run
         {
             sources.copy_configs(mirror, recorded.clone()).await;
         }
-        let first = prompt.as_ref().unwrap_or(&Listing::Unknown);
+        let first = early.as_ref().unwrap_or(&Listing::Unknown);
         let additions = recorded.iter().map(|topic| {
             let state = |index| {
                 let value = model.partition(&MirrorPartition::new(mirror, topic, index));
@@ -64,7 +64,7 @@ impl MirrorService {
         let mut new: BTreeMap<_, _> = named.iter().map(|name| (Arc::clone(name), None)).collect();
         let begun = self.begun(mirror).into_iter().filter(is_meant);
         new.extend(begun.map(|name| (name, Some(Addition::Topic))));
-        let listing = match prompt {
+        let listing = match early {
             Some(listing) => listing,
             None => listing.await,
         };
@@ -117,9 +117,9 @@ impl MirrorService {
         let names: Vec<Arc<str>> = topics.iter().map(|(name, _)| Arc::clone(name)).collect();
         let (mirror, seen) = (Arc::clone(&request.mirror_name), seen_offset(request));
         let states = &self.states;
-        let answers = states.stop_topics(mirror, topics, seen, request.dry_run);
-        let answers = answers.await.map_err(unavailable)?.into_iter();
-        let outcomes = answers.map(|answer| answer.map_err(|refusal| refused(&refusal)));
+        let responses = states.stop_topics(mirror, topics, seen, request.dry_run);
+        let responses = responses.await.map_err(unavailable)?.into_iter();
+        let outcomes = responses.map(|response| response.map_err(|refusal| refused(&refusal)));
         Ok(names.into_iter().zip(outcomes).collect())
     }
 }

@@ -1,4 +1,4 @@
-//! Checks the connections to one cluster: bootstrap servers, brokers and their API versions. Must not look at topics.
+//! Checks the connections to one cluster: bootstrap servers, brokers and their API versions. Must not check topics.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -13,7 +13,7 @@ use tokio_util::task::TaskTracker;
 
 use super::report::{CheckReport, some};
 use crate::cli::mirrors::Endpoint;
-use crate::cli::survey::{self, Reached};
+use crate::cli::survey::{self, Connected};
 use crate::config;
 use crate::domain::error_chain::chain;
 use crate::kafka::cluster::{Side, cluster_id_of};
@@ -45,7 +45,7 @@ const fn need<R: Request>() -> Need {
     }
 }
 
-const fn wish<R: Request>(without: &'static str) -> Need {
+const fn optional<R: Request>(without: &'static str) -> Need {
     Need {
         without: Some(without),
         ..need::<R>()
@@ -59,11 +59,11 @@ const SOURCE_NEEDS: &[Need] = &[
     need::<FetchRequest>(),
     need::<ListOffsetsRequest>(),
     need::<DescribeConfigsRequest>(),
-    wish::<DescribeProducersRequest>(
+    optional::<DescribeProducersRequest>(
         "truemirror cannot name a transaction that stays open and blocks its partitions",
     ),
-    wish::<ListGroupsRequest>(NO_GROUPS),
-    wish::<OffsetFetchRequest>(NO_GROUPS),
+    optional::<ListGroupsRequest>(NO_GROUPS),
+    optional::<OffsetFetchRequest>(NO_GROUPS),
 ];
 
 const DESTINATION_NEEDS: &[Need] = &[
@@ -82,23 +82,23 @@ const DESTINATION_NEEDS: &[Need] = &[
     need::<JoinGroupRequest>(),
     need::<SyncGroupRequest>(),
     need::<HeartbeatRequest>(),
-    wish::<LeaveGroupRequest>(
+    optional::<LeaveGroupRequest>(
         "other processes take over the work of a removed process only after group.session_timeout",
     ),
-    wish::<OffsetFetchRequest>(NO_GROUPS),
-    wish::<OffsetCommitRequest>(NO_GROUPS),
+    optional::<OffsetFetchRequest>(NO_GROUPS),
+    optional::<OffsetCommitRequest>(NO_GROUPS),
 ];
 
-/// Checks one cluster; `None` if no bootstrap server answers.
-pub(super) async fn reach(
+/// Checks one cluster; `None` if no bootstrap server responds.
+pub(super) async fn connect(
     endpoint: Endpoint<'_>,
     label: &str,
     report: &mut CheckReport,
-) -> Option<Reached> {
+) -> Option<Connected> {
     let (side, servers, secured) = (endpoint.side, endpoint.servers, endpoint.secured());
     let probes = servers
         .iter()
-        .map(|server| knock(server, &secured, endpoint.connection));
+        .map(|server| probe(server, &secured, endpoint.connection));
     let tried = join_all(probes).await;
     let any = tried.iter().any(Result::is_ok);
     let check = format!("{side} bootstrap server");
@@ -117,14 +117,14 @@ pub(super) async fn reach(
     }
 
     let check = format!("{side} brokers");
-    let reached = match survey::reach(endpoint).await {
-        Ok(reached) => reached,
-        Err(obstacle) => {
-            report.fail(&check, label, obstacle.found, obstacle.remedy);
+    let connected = match survey::connect(endpoint).await {
+        Ok(connected) => connected,
+        Err(error) => {
+            report.fail(&check, label, error.found, error.remedy);
             return None;
         }
     };
-    let metadata = &reached.metadata;
+    let metadata = &connected.metadata;
     let ids = servers.iter().zip(tried);
     let ids = ids.filter_map(|(server, outcome)| Some((server, outcome.ok()??)));
     for (server, found) in ids.filter(|(_, found)| metadata.cluster_id.as_ref() != Some(found)) {
@@ -138,22 +138,22 @@ pub(super) async fn reach(
             "name only servers of one cluster in bootstrap_servers",
         );
     }
-    every_broker(&reached, &check, label, report);
-    versions(&reached, label, report);
-    Some(reached)
+    every_broker(&connected, &check, label, report);
+    versions(&connected, label, report);
+    Some(connected)
 }
 
 fn found_at(server: &Address, error: &ConnectError) -> String {
-    let words = chain(error).to_string();
-    if words.starts_with(&server.to_string()) {
-        words
+    let message = chain(error).to_string();
+    if message.starts_with(&server.to_string()) {
+        message
     } else {
-        format!("{server}: {words}")
+        format!("{server}: {message}")
     }
 }
 
 /// Connects to one address and returns the cluster id, if the broker gives it.
-async fn knock(
+async fn probe(
     server: &Address,
     secured: &Secured,
     connection: &config::Connection,
@@ -204,11 +204,11 @@ fn remedy(error: &ConnectError) -> &'static str {
     }
 }
 
-fn every_broker(reached: &Reached, check: &str, label: &str, report: &mut CheckReport) {
-    let all = reached.metadata.brokers.iter();
+fn every_broker(connected: &Connected, check: &str, label: &str, report: &mut CheckReport) {
+    let all = connected.metadata.brokers.iter();
     let all = all.map(|(id, node)| (id, format!("{id} at {}", node.address)));
     let names: BTreeMap<_, _> = all.collect();
-    for (id, error) in &reached.silent {
+    for (id, error) in &connected.silent {
         let name = names.get(id).map_or("", |name| name);
         report.fail(
             check,
@@ -220,22 +220,22 @@ fn every_broker(reached: &Reached, check: &str, label: &str, report: &mut CheckR
             ),
         );
     }
-    if reached.silent.is_empty() && !names.is_empty() {
+    if connected.silent.is_empty() && !names.is_empty() {
         let names: Vec<&String> = names.values().collect();
         let found = format!("{0} of {0} reachable: {1}", names.len(), some(&names));
         report.ok(check, label, found);
     }
 }
 
-fn versions(reached: &Reached, label: &str, report: &mut CheckReport) {
-    let side = reached.cluster.side();
+fn versions(connected: &Connected, label: &str, report: &mut CheckReport) {
+    let side = connected.cluster.side();
     let needs = match side {
         Side::Source => SOURCE_NEEDS,
         Side::Destination => DESTINATION_NEEDS,
     };
     let check = format!("{side} versions");
     let mut complete = true;
-    for (id, connection) in &reached.brokers {
+    for (id, connection) in &connected.brokers {
         for need in needs {
             let Err(error) = (need.version)(connection) else {
                 continue;
@@ -258,7 +258,7 @@ fn versions(reached: &Reached, label: &str, report: &mut CheckReport) {
             }
         }
     }
-    if complete && !reached.brokers.is_empty() {
+    if complete && !connected.brokers.is_empty() {
         let found = format!("all {} APIs are supported", needs.len());
         report.ok(&check, label, found);
     }

@@ -11,7 +11,7 @@ use kafka_protocol::messages::describe_groups_response::{DescribedGroup, Describ
 
 use super::permissions::{READ, lacks};
 use super::report::{CheckReport, some};
-use crate::cli::survey::Reached;
+use crate::cli::survey::Connected;
 use crate::config;
 use crate::domain::error_chain::chain;
 use crate::domain::types::BrokerId;
@@ -25,16 +25,20 @@ const GROUP: &str = "group";
 const SESSION: &str = "group.session_timeout";
 const SIDE: &str = "destination";
 
-/// Asks every broker about the group: only its coordinator answers without an error.
-pub(super) async fn group(group: &config::Group, destination: &Reached, report: &mut CheckReport) {
+/// Describes the group at every broker: only its coordinator responds without an error.
+pub(super) async fn group(
+    group: &config::Group,
+    destination: &Connected,
+    report: &mut CheckReport,
+) {
     let id: Arc<str> = group.id.as_str().into();
     let describe = |connection| describe_group(connection, &id, destination.timeout);
-    let answers = destination.on_each_broker(describe).await;
+    let responses = destination.on_each_broker(describe).await;
     let command = || destination.tools.grant(&["Read"], &["--group", &id]);
-    let mut trouble = None;
-    for (broker, answer) in answers {
-        match answer {
-            Ok(described) => return told(&id, broker, &described, command(), report),
+    let mut last_error = None;
+    for (broker, response) in responses {
+        match response {
+            Ok(described) => return check_described(&id, broker, &described, command(), report),
             Err(error) => match error.code() {
                 Some(ErrorCode::GROUP_AUTHORIZATION_FAILED) => {
                     let found = format!("{id}: {}", chain(&error));
@@ -46,11 +50,11 @@ pub(super) async fn group(group: &config::Group, destination: &Reached, report: 
                     | ErrorCode::COORDINATOR_NOT_AVAILABLE
                     | ErrorCode::COORDINATOR_LOAD_IN_PROGRESS,
                 ) => {}
-                _ => trouble = Some((broker, error)),
+                _ => last_error = Some((broker, error)),
             },
         }
     }
-    match trouble {
+    match last_error {
         Some((broker, error)) => report.fail(
             GROUP,
             SIDE,
@@ -65,8 +69,8 @@ pub(super) async fn group(group: &config::Group, destination: &Reached, report: 
     }
 }
 
-/// Judges the answer of the coordinator.
-fn told(
+/// Checks the response of the coordinator.
+fn check_described(
     id: &str,
     broker: BrokerId,
     group: &DescribedGroup,
@@ -117,8 +121,8 @@ fn loopback(group: &DescribedGroup, report: &mut CheckReport) {
 
 /// Name and address of a member that advertises a loopback address.
 fn loopback_of(member: &DescribedGroupMember) -> Option<String> {
-    let told: ConsumerProtocolSubscription = decode(member.member_metadata.clone()).ok()?;
-    let data: MemberData = decode(told.user_data?).ok()?;
+    let subscription: ConsumerProtocolSubscription = decode(member.member_metadata.clone()).ok()?;
+    let data: MemberData = decode(subscription.user_data?).ok()?;
     let address = data.host.parse::<IpAddr>();
     let is_loopback = &*data.host == "localhost" || address.is_ok_and(|ip| ip.is_loopback());
     is_loopback.then(|| format!("{} at {}:{}", data.sidecar_id, data.host, data.port))
@@ -187,8 +191,8 @@ mod tests {
     }
 
     #[test]
-    fn a_session_timeout_lies_within_what_brokers_take() {
-        for (configs, wanted, words) in [
+    fn the_session_timeout_must_be_within_the_brokers_limits() {
+        for (configs, wanted, message) in [
             (configs("6000", "1800000"), Verdict::Ok, "6s to 30m"),
             (configs("10000", "10000"), Verdict::Ok, "10s to 10s"),
             (Configs::new(), Verdict::Ok, "unknown to unknown"),
@@ -204,7 +208,7 @@ mod tests {
             session(&group, BrokerId(1), &configs, &mut report);
             let row = &report.rows[0];
             assert_eq!(row.result, wanted, "{row:?}");
-            assert!(row.found.contains(words), "{row:?}");
+            assert!(row.found.contains(message), "{row:?}");
         }
     }
 
@@ -227,7 +231,7 @@ mod tests {
             (group("", 0, 1 << 8), Verdict::Fail),
         ] {
             let mut report = CheckReport::default();
-            told("g", BrokerId(1), &group, "grant".to_owned(), &mut report);
+            check_described("g", BrokerId(1), &group, "grant".to_owned(), &mut report);
             assert_eq!(report.rows[0].result, wanted, "{group:?}");
         }
     }
@@ -240,13 +244,13 @@ mod tests {
                 port: 9494,
                 ..MemberData::default()
             };
-            let told = ConsumerProtocolSubscription {
+            let check_described = ConsumerProtocolSubscription {
                 user_data: Some(encode(&data).unwrap()),
                 ..ConsumerProtocolSubscription::default()
             };
             DescribedGroupMember::default()
                 .with_client_host(client_host.into())
-                .with_member_metadata(encode(&told).unwrap())
+                .with_member_metadata(encode(&check_described).unwrap())
         };
         for (members, warns) in [
             ([("/10.0.0.1", "127.0.0.1"), ("/10.0.0.2", "b")], true),

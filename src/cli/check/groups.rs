@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use super::permissions::{DESCRIBE, READ, lacks, missing};
 use super::report::{CheckReport, some};
-use crate::cli::survey::{Pair, Reached};
+use crate::cli::survey::{Connected, Pair};
 use crate::domain::error_chain::chain;
 use crate::domain::groups::{GroupKind, group_kind};
 use crate::domain::topics::desired::Values;
@@ -21,7 +21,7 @@ const CHECK: &str = "groups";
 const CONFIGS: &str = "group configs";
 
 /// Checks the rights of this many groups: the other groups usually have the same rights.
-const ASKED: usize = 50;
+const CHECKED_GROUPS: usize = 50;
 
 /// Checks the groups of the source that the mirror's filter matches.
 pub(super) async fn check(pair: &Pair<'_>, report: &mut CheckReport) {
@@ -32,8 +32,8 @@ pub(super) async fn check(pair: &Pair<'_>, report: &mut CheckReport) {
     }
     let listed = source.on_each_broker(|connection| list_groups(connection, source.timeout));
     let mut groups: BTreeSet<Arc<str>> = BTreeSet::new();
-    for (broker, answer) in listed.await {
-        match answer {
+    for (broker, response) in listed.await {
+        match response {
             Ok(listed) => groups.extend(
                 listed
                     .into_iter()
@@ -53,9 +53,9 @@ pub(super) async fn check(pair: &Pair<'_>, report: &mut CheckReport) {
         }
     }
     let groups: Vec<Arc<str>> = groups.into_iter().collect();
-    seen(label, &groups, source, report).await;
+    check_visible(label, &groups, source, report).await;
     if !groups.is_empty() {
-        committing(label, &groups, destination, report).await;
+        check_commit_right(label, &groups, destination, report).await;
     }
     if let Err(error) = configs(pair, report).await {
         let remedy = "check again; if the error remains, look at the broker's log";
@@ -70,14 +70,14 @@ async fn configs(pair: &Pair<'_>, report: &mut CheckReport) -> Result<(), GroupC
     let wanted = |group: &str| mirror.groups.filter.matches(group);
     let found = find_group_configs(&source.cluster, wanted, std::iter::empty(), source.timeout);
     let found = found.await?.unwrap_or_default();
-    let mut warn = |reached: &Reached, operations: &[&str], groups: &[Arc<str>]| {
+    let mut warn = |connected: &Connected, operations: &[&str], groups: &[Arc<str>]| {
         let found = format!(
             "{} is missing at the {} for {}: truemirror does not copy their configs",
             operations.join(" or "),
-            reached.cluster.side(),
+            connected.cluster.side(),
             some(groups)
         );
-        let remedy = reached.tools.grant_each(operations, "--group", groups);
+        let remedy = connected.tools.grant_each(operations, "--group", groups);
         report.warn(CONFIGS, label, found, remedy);
     };
     let is_denied = |refusal: &Refusal| refusal.code == ErrorCode::GROUP_AUTHORIZATION_FAILED;
@@ -85,7 +85,7 @@ async fn configs(pair: &Pair<'_>, report: &mut CheckReport) -> Result<(), GroupC
         let fitting = configs.iter().filter(|(_, values)| fits(values));
         fitting
             .map(|(group, _)| Arc::clone(group))
-            .take(ASKED)
+            .take(CHECKED_GROUPS)
             .collect::<Vec<_>>()
     };
     let hidden = named(&found, &|values| values.as_ref().is_err_and(is_denied));
@@ -124,7 +124,12 @@ async fn configs(pair: &Pair<'_>, report: &mut CheckReport) -> Result<(), GroupC
 }
 
 /// Brokers silently leave out groups without Describe.
-async fn seen(label: &str, groups: &[Arc<str>], source: &Reached, report: &mut CheckReport) {
+async fn check_visible(
+    label: &str,
+    groups: &[Arc<str>],
+    source: &Connected,
+    report: &mut CheckReport,
+) {
     let rights = source.rights().await;
     let sees_all = rights.is_ok_and(|rights| missing(rights, &[DESCRIBE]).is_empty());
     let found = match groups.len() {
@@ -143,27 +148,27 @@ async fn seen(label: &str, groups: &[Arc<str>], source: &Reached, report: &mut C
     }
 }
 
-/// Asks the coordinators of the groups whether truemirror may commit offsets.
-async fn committing(
+/// Checks at the coordinators of the groups whether truemirror may commit offsets.
+async fn check_commit_right(
     label: &str,
     groups: &[Arc<str>],
-    destination: &Reached,
+    destination: &Connected,
     report: &mut CheckReport,
 ) {
     const CHECK: &str = "group permissions";
-    let some_groups = groups.get(..ASKED).unwrap_or(groups);
+    let some_groups = groups.get(..CHECKED_GROUPS).unwrap_or(groups);
     let describe = |connection| describe_groups(connection, some_groups, destination.timeout);
     let mut lacking: BTreeSet<Arc<str>> = BTreeSet::new();
-    for (broker, answer) in destination.on_each_broker(describe).await {
-        let answer = match answer {
-            Ok(answer) => answer,
+    for (broker, response) in destination.on_each_broker(describe).await {
+        let response = match response {
+            Ok(response) => response,
             Err(error) => {
                 let found = format!("destination broker {broker}: {}", chain(&error));
                 report.fail(CHECK, label, found, "look at the destination broker's log");
                 continue;
             }
         };
-        let lacks = answer
+        let lacks = response
             .into_iter()
             .filter(|group| match ErrorCode(group.error_code) {
                 ErrorCode::GROUP_AUTHORIZATION_FAILED => true,

@@ -1,14 +1,14 @@
 //! `truemirror check`: tests a configuration and prints a table of findings and remedies. Must not change a cluster, nor need the
 //! daemon.
 
+mod acls_and_quotas;
 mod clusters;
-mod copied;
+mod divergence;
 mod group;
 mod groups;
 mod ports;
 mod prefix;
 mod read_only;
-mod repair;
 mod report;
 mod state;
 mod takeover;
@@ -17,12 +17,12 @@ mod topics;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use self::clusters::reach;
+use self::clusters::connect;
 pub use self::report::{CheckReport, Row, Verdict};
 use super::mirrors::Endpoint;
 use super::plan::{self, Action};
-use super::survey::topics::{MirrorTopics, look};
-use super::survey::{self, Pair, Reached};
+use super::survey::topics::{MirrorTopics, plan_topics};
+use super::survey::{self, Connected, Pair};
 use crate::config::{Config, Mirror};
 use crate::coordinator::ReadModel;
 use crate::domain::error_chain::chain;
@@ -35,7 +35,7 @@ pub async fn check(config: &Config) -> CheckReport {
     let mirrors = config.mirrors.len();
     report.ok("configuration", "all", format!("mirrors: {mirrors}"));
     ports::check(config, &mut report);
-    let destination = reach(Endpoint::destination(config), "destination", &mut report).await;
+    let destination = connect(Endpoint::destination(config), "destination", &mut report).await;
     let mut states = ReadModel::default();
     if let Some(destination) = &destination {
         broker_configs(config, destination, &mut report).await;
@@ -70,13 +70,18 @@ pub async fn check(config: &Config) -> CheckReport {
 async fn check_mirror(
     config: &Config,
     mirror: &Mirror,
-    there: Option<(&Reached, &ReadModel)>,
+    there: Option<(&Connected, &ReadModel)>,
     taken: &mut BTreeMap<Arc<str>, Arc<str>>,
     report: &mut CheckReport,
 ) {
-    let source = reach(Endpoint::source(config, mirror), &mirror.name, report).await;
+    let source = connect(Endpoint::source(config, mirror), &mirror.name, report).await;
     let Some(source) = source else { return };
-    identity(mirror, &source, there.map(|(reached, _)| reached), report);
+    identity(
+        mirror,
+        &source,
+        there.map(|(connected, _)| connected),
+        report,
+    );
     if let Some((destination, states)) = there {
         let pair = Pair {
             config,
@@ -85,17 +90,17 @@ async fn check_mirror(
             destination,
             states,
         };
-        let planned = look(&pair, taken).await;
+        let planned = plan_topics(&pair, taken).await;
         topics::check(&pair, &planned, report).await;
         for row in plan::unselected::rows(&pair) {
             let found = format!("{}: {}", row.name, row.remark);
             report.warn("unselected topic", &row.mirror, found, SEE_FOUND);
         }
         groups::check(&pair, report).await;
-        copied::acls(&pair, report).await;
-        copied::quotas(&pair, report).await;
+        acls_and_quotas::acls(&pair, report).await;
+        acls_and_quotas::quotas(&pair, report).await;
         read_only::check(&pair, report).await;
-        repair::check(&pair, &planned, report).await;
+        divergence::check(&pair, &planned, report).await;
         if plan::identity(&pair).is_none() {
             existing_topics(&pair, &planned, report).await;
         }
@@ -134,12 +139,12 @@ const SEE_FOUND: &str = "follow the text under found";
 /// Checks that the source is the configured cluster, and not the destination.
 fn identity(
     mirror: &Mirror,
-    source: &Reached,
-    destination: Option<&Reached>,
+    source: &Connected,
+    destination: Option<&Connected>,
     report: &mut CheckReport,
 ) {
     const CHECK: &str = "cluster id";
-    let id_of = |reached: &Reached| reached.metadata.cluster_id.clone();
+    let id_of = |connected: &Connected| connected.metadata.cluster_id.clone();
     let Some(found) = id_of(source) else {
         return report.warn(
             CHECK,
@@ -168,7 +173,7 @@ fn identity(
 }
 
 /// Checks configs of the destination's brokers: how long they remember producers, and the limits of group sessions.
-async fn broker_configs(config: &Config, destination: &Reached, report: &mut CheckReport) {
+async fn broker_configs(config: &Config, destination: &Connected, report: &mut CheckReport) {
     const CHECK: &str = "producer.id.expiration.ms";
     let Some((broker, connection)) = destination.brokers.first() else {
         return;

@@ -48,10 +48,10 @@ pub(super) fn check(config: &Config, report: &mut CheckReport) {
 fn certificate(check: &str, tls: &ServerTls, report: &mut CheckReport) {
     match TlsServer::new(check, tls, Arc::new(|_| {})) {
         Ok(_) => report.ok(check, SIDE, tls.identity.cert_file.display().to_string()),
-        Err(fault) => report.fail(
+        Err(error) => report.fail(
             check,
             SIDE,
-            fault.to_string(),
+            error.to_string(),
             "correct cert_file, key_file, key_password_file or client_ca_file; run does not start before",
         ),
     }

@@ -9,7 +9,7 @@ use humantime::format_duration;
 use indicatif::{DecimalBytes, HumanCount};
 
 use super::report::CheckReport;
-use crate::cli::survey::{Pair, Reached};
+use crate::cli::survey::{Connected, Pair};
 use crate::config::Mirror;
 use crate::domain::types::TopicPartition;
 use crate::kafka::cluster::TopicMetadata;
@@ -64,12 +64,12 @@ pub(super) async fn check(
     let silent = all.iter().chain(&copies);
     let silent = silent.filter_map(|(tp, ends)| Some((tp, ends.as_ref().err()?)));
     let silent: BTreeMap<_, _> = silent.collect();
-    if let Some((name, words)) = silent.first_key_value() {
+    if let Some((name, message)) = silent.first_key_value() {
         report.warn(
             CHECK,
             label,
             format!(
-                "cannot read the ends of the logs of {} partitions, such as {name}: {words}",
+                "cannot read the ends of the logs of {} partitions, such as {name}: {message}",
                 silent.len()
             ),
             "look at the topics with kafka-topics.sh --describe",
@@ -100,7 +100,7 @@ pub(super) async fn check(
 }
 
 /// Replicas of the destination topic; `None` if its brokers choose the default.
-fn replicas(mirror: &Mirror, destination: &Reached, topic: &str) -> Option<u64> {
+fn replicas(mirror: &Mirror, destination: &Connected, topic: &str) -> Option<u64> {
     let there = destination.metadata.topics.get(topic).and_then(|topic| {
         let partitions = topic.partitions.values();
         partitions.map(|partition| partition.replicas.len()).max()
@@ -183,8 +183,8 @@ mod tests {
     }
 
     #[test]
-    fn what_is_filled_is_added_up_with_its_time_and_disk() {
-        for (offsets, replicas, words) in [
+    fn prefixes_are_summed_with_their_time_and_disk_space() {
+        for (offsets, replicas, message) in [
             (
                 vec![(40, false)],
                 Some(1),
@@ -218,7 +218,7 @@ mod tests {
         ] {
             let row = row_of(&offsets, replicas, 10_000_000_000);
             assert_eq!(row.result, Verdict::Ok, "{row:?}");
-            for part in words {
+            for part in message {
                 assert!(row.found.contains(part), "{part} in {row:?}");
             }
             assert!(!row.found.contains("gap"), "{row:?}");
@@ -237,7 +237,7 @@ mod tests {
     }
 
     #[test]
-    fn a_copy_that_has_something_may_have_a_gap_which_has_no_limit() {
+    fn the_prefix_limit_does_not_apply_to_a_gap() {
         let row = row_of(&[(41, true), (2, false)], Some(1), 39);
         assert_eq!(row.result, Verdict::Ok, "{row:?}");
         for part in ["43 offsets", "1 copies end below", "mirror.policy.on_gap"] {

@@ -33,7 +33,7 @@ pub(super) async fn check(pair: &Pair<'_>, report: &mut CheckReport) {
                 "set authorizer.class.name on the destination brokers, or mirror.read_only = \"detect\"",
             );
         }
-        Err(obstacle) => return report.refused(CHECK, &mirror.name, Side::Destination, obstacle),
+        Err(error) => return report.refused(CHECK, &mirror.name, Side::Destination, error),
     };
     match destination.rights().await {
         Ok(rights) if lacks(rights, ALTER) => report.fail(
@@ -43,10 +43,10 @@ pub(super) async fn check(pair: &Pair<'_>, report: &mut CheckReport) {
             destination.tools.grant(&["Alter"], &["--cluster"]),
         ),
         Ok(_) => {}
-        Err(obstacle) => return report.refused(CHECK, &mirror.name, Side::Destination, obstacle),
+        Err(error) => return report.refused(CHECK, &mirror.name, Side::Destination, error),
     }
     if may_be_super_user(pair, report).await {
-        shut_out(pair, &rules, report);
+        warn_of_lockout(pair, &rules, report);
     }
 }
 
@@ -57,17 +57,17 @@ async fn may_be_super_user(pair: &Pair<'_>, report: &mut CheckReport) -> bool {
     for (broker, connection) in &destination.brokers {
         match no_super_user(connection, &group, destination.timeout).await {
             Ok(None) => {}
-            Ok(Some(words)) => {
+            Ok(Some(message)) => {
                 let found = format!(
-                    "truemirror's principal is not a super user on broker {broker} ({words}). The ACL would also block truemirror, so \
+                    "truemirror's principal is not a super user on broker {broker} ({message}). The ACL would also block truemirror, so \
                      truemirror does not create it"
                 );
                 report.fail(CHECK, &mirror.name, found, SUPER_USERS);
                 return false;
             }
             Err(error) => {
-                let obstacle = destination.refused(&error, "Describe");
-                report.refused(CHECK, &mirror.name, Side::Destination, obstacle);
+                let error = destination.refused(&error, "Describe");
+                report.refused(CHECK, &mirror.name, Side::Destination, error);
                 return false;
             }
         }
@@ -82,7 +82,7 @@ async fn may_be_super_user(pair: &Pair<'_>, report: &mut CheckReport) -> bool {
 }
 
 /// Warns about topics without ACLs: the first ACL of a topic can lock out its readers.
-fn shut_out(pair: &Pair<'_>, rules: &BTreeSet<AclRule>, report: &mut CheckReport) {
+fn warn_of_lockout(pair: &Pair<'_>, rules: &BTreeSet<AclRule>, report: &mut CheckReport) {
     let (mirror, source, destination) = (pair.mirror, pair.source, pair.destination);
     let rules: Vec<&AclRule> = rules
         .iter()

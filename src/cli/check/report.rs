@@ -5,7 +5,7 @@ use std::fmt;
 use serde::Serialize;
 
 use crate::cli::output::{abridged, framed_table};
-use crate::cli::survey::Obstacle;
+use crate::cli::survey::SurveyError;
 use crate::kafka::cluster::Side;
 
 /// The result of one check.
@@ -83,12 +83,12 @@ impl CheckReport {
     }
 
     /// Adds a FAIL row for a request that a cluster refused.
-    pub(super) fn refused(&mut self, check: &str, label: &str, side: Side, obstacle: Obstacle) {
-        let remedy = match obstacle.remedy {
+    pub(super) fn refused(&mut self, check: &str, label: &str, side: Side, error: SurveyError) {
+        let remedy = match error.remedy {
             none if none.is_empty() => format!("look at the {side} broker's log"),
             remedy => remedy,
         };
-        self.fail(check, label, format!("{side}: {}", obstacle.found), remedy);
+        self.fail(check, label, format!("{side}: {}", error.found), remedy);
     }
 
     fn push(

@@ -7,20 +7,20 @@ use super::permissions::{
     ALTER, CLUSTER_ACTION, DESCRIBE, DESCRIBE_CONFIGS, Operation, READ, WRITE, allowed, missing,
 };
 use super::report::CheckReport;
-use crate::cli::survey::Reached;
-use crate::cli::survey::state::{creation, faults};
+use crate::cli::survey::Connected;
+use crate::cli::survey::state::{creation, errors};
 use crate::config;
 use crate::domain::error_chain::chain;
 use crate::wire::api::groups::FindCoordinatorRequest;
 
-/// Brokers support this version of FindCoordinator since Kafka 3.8. They do not tell their own version.
+/// Brokers support this version of FindCoordinator since Kafka 3.8. They do not report their own version.
 const SINCE_3_8: i16 = 5;
 
 const TOPIC: &str = "state topic";
 const PERMISSIONS: &str = "state topic permissions";
 const MARKERS: &str = "right to write markers";
 const SIDE: &str = "destination";
-const LOOK: &str = "look at the destination broker's log";
+const SEE_LOG: &str = "look at the destination broker's log";
 
 /// The effect of a missing right to write control records.
 const WITHOUT: &str = "truemirror cannot mirror topics with transactions, compacted topics and gaps (a partition becomes FAILED at the \
@@ -28,15 +28,19 @@ const WITHOUT: &str = "truemirror cannot mirror topics with transactions, compac
                        group.session_timeout instead and logs fenced=false";
 
 /// Checks the state topic, or its creation.
-pub(super) async fn topic(state: &config::State, destination: &Reached, report: &mut CheckReport) {
+pub(super) async fn topic(
+    state: &config::State,
+    destination: &Connected,
+    report: &mut CheckReport,
+) {
     let name: Arc<str> = state.topic.as_str().into();
     match destination.metadata.topics.get(&name) {
         Some(topic) if topic.error.is_none() => {
             existing(state, &name, topic.partitions.len(), destination, report).await;
         }
         Some(topic) => {
-            let look = "look at the topic with kafka-topics.sh --describe";
-            report.fail(TOPIC, SIDE, format!("{name}: {}", topic.error), look);
+            let remedy = "look at the topic with kafka-topics.sh --describe";
+            report.fail(TOPIC, SIDE, format!("{name}: {}", topic.error), remedy);
         }
         None => missing_topic(state, &name, destination, report).await,
     }
@@ -47,12 +51,12 @@ async fn existing(
     state: &config::State,
     name: &Arc<str>,
     partitions: usize,
-    destination: &Reached,
+    destination: &Connected,
     report: &mut CheckReport,
 ) {
     // Without the right to read configs, the row about permissions reports it.
-    let (faults, configs) = faults(state, partitions, destination).await;
-    if faults.is_empty() {
+    let (errors, configs) = errors(state, partitions, destination).await;
+    if errors.is_empty() {
         let policy = configs.get("cleanup.policy");
         let policy = policy.and_then(|policy| policy.value.as_deref());
         let found = match policy {
@@ -61,8 +65,8 @@ async fn existing(
         };
         report.ok(TOPIC, SIDE, found);
     }
-    for fault in faults {
-        report.fail(TOPIC, SIDE, fault.found, fault.remedy);
+    for error in errors {
+        report.fail(TOPIC, SIDE, error.found, error.remedy);
     }
     permissions(name, destination, report).await;
 }
@@ -71,7 +75,7 @@ async fn existing(
 async fn missing_topic(
     state: &config::State,
     name: &Arc<str>,
-    destination: &Reached,
+    destination: &Connected,
     report: &mut CheckReport,
 ) {
     match creation(state, destination).await {
@@ -83,19 +87,19 @@ async fn missing_topic(
             report.ok(TOPIC, SIDE, found);
             permissions(name, destination, report).await;
         }
-        Err(obstacle) => report.fail(TOPIC, SIDE, obstacle.found, obstacle.remedy),
+        Err(error) => report.fail(TOPIC, SIDE, error.found, error.remedy),
     }
 }
 
 /// Checks our rights on the topic.
-async fn permissions(name: &Arc<str>, destination: &Reached, report: &mut CheckReport) {
+async fn permissions(name: &Arc<str>, destination: &Connected, report: &mut CheckReport) {
     let Some((_, connection)) = destination.brokers.first() else {
         return;
     };
     let names = [Arc::clone(name)];
     let allowed = match allowed(connection, &names, destination.timeout).await {
         Ok(allowed) => allowed,
-        Err(error) => return report.fail(PERMISSIONS, SIDE, chain(&error).to_string(), LOOK),
+        Err(error) => return report.fail(PERMISSIONS, SIDE, chain(&error).to_string(), SEE_LOG),
     };
     // Brokers leave out topics without Describe.
     let bits = allowed.get(name).copied().unwrap_or_default();
@@ -118,7 +122,7 @@ async fn permissions(name: &Arc<str>, destination: &Reached, report: &mut CheckR
 
 /// Checks the right to write control records, which fill offsets without records and fence late appends at `stop`. WriteTxnMarkers
 /// needs ClusterAction on the cluster; since Kafka 3.8, Alter is enough (KIP-1037).
-pub(super) async fn markers(destination: &Reached, report: &mut CheckReport) {
+pub(super) async fn markers(destination: &Connected, report: &mut CheckReport) {
     let Some((_, connection)) = destination.brokers.first() else {
         return;
     };
@@ -137,28 +141,28 @@ pub(super) async fn markers(destination: &Reached, report: &mut CheckReport) {
         destination.tools.grant(&operations, &["--cluster"])
     };
     let found = match destination.rights().await {
-        Ok(rights) => match hindrance(rights, enough) {
+        Ok(rights) => match marker_problem(rights, enough) {
             None => {
                 return report.ok(
                     MARKERS,
                     SIDE,
-                    format!("{} on the cluster", in_words(enough)),
+                    format!("{} on the cluster", operation_names(enough)),
                 );
             }
             Some(found) => found,
         },
-        Err(obstacle) => format!("{}; without this right {WITHOUT}", obstacle.found),
+        Err(error) => format!("{}; without this right {WITHOUT}", error.found),
     };
     report.warn(MARKERS, SIDE, found, remedy);
 }
 
-fn in_words(operations: &[Operation]) -> String {
+fn operation_names(operations: &[Operation]) -> String {
     let names: Vec<&str> = operations.iter().map(|(name, _)| *name).collect();
     names.join(" or ")
 }
 
 /// Why truemirror cannot write control records. Any operation of `enough` is sufficient.
-fn hindrance(allowed: i32, enough: &[Operation]) -> Option<String> {
+fn marker_problem(allowed: i32, enough: &[Operation]) -> Option<String> {
     if allowed == i32::MIN || !missing(allowed, &[DESCRIBE]).is_empty() {
         return Some(format!(
             "Describe on the cluster is missing, so check cannot see the right to write control records. Without that right {WITHOUT}"
@@ -166,7 +170,7 @@ fn hindrance(allowed: i32, enough: &[Operation]) -> Option<String> {
     }
     let none = missing(allowed, enough).len() == enough.len();
     none.then(|| {
-        let enough = in_words(enough);
+        let enough = operation_names(enough);
         format!("{enough} on the cluster is missing: {WITHOUT}")
     })
 }
@@ -176,10 +180,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn markers_need_the_right_of_the_brokers_version_and_silence_is_not_a_right() {
+    fn the_marker_right_depends_on_the_version_and_unknown_rights_do_not_count() {
         const DESCRIBED: i32 = 1 << 8;
         let (new, old) = ([ALTER, CLUSTER_ACTION], [CLUSTER_ACTION]);
-        for (enough, allowed, words) in [
+        for (enough, allowed, message) in [
             (&new[..], DESCRIBED | 1 << 7, None),
             (&new, DESCRIBED | 1 << 9, None),
             (&new, DESCRIBED, Some("Alter or ClusterAction on")),
@@ -189,11 +193,11 @@ mod tests {
             (&old, DESCRIBED | 1 << 9, None),
             (&old, DESCRIBED | 1 << 7, Some("ClusterAction on")),
         ] {
-            let found = hindrance(allowed, enough);
-            assert_eq!(found.is_some(), words.is_some(), "{allowed:b}: {found:?}");
-            if let (Some(found), Some(words)) = (found, words) {
-                for words in [words, "compacted topics", "FAILED", "fenced=false"] {
-                    assert!(found.contains(words), "{words} in {found}");
+            let found = marker_problem(allowed, enough);
+            assert_eq!(found.is_some(), message.is_some(), "{allowed:b}: {found:?}");
+            if let (Some(found), Some(message)) = (found, message) {
+                for message in [message, "compacted topics", "FAILED", "fenced=false"] {
+                    assert!(found.contains(message), "{message} in {found}");
                 }
             }
         }

@@ -1,17 +1,21 @@
 //! Checks `[destination.takeover]`: whether truemirror could join the brokers. Must not register a broker.
 
 use super::report::CheckReport;
-use crate::cli::survey::Reached;
+use crate::cli::survey::Connected;
 use crate::config::Destination;
 use crate::takeover::Takeover;
 
 const WHAT: &str = "takeover";
 
-pub(super) async fn check(destination: &Destination, reached: &Reached, report: &mut CheckReport) {
+pub(super) async fn check(
+    destination: &Destination,
+    connected: &Connected,
+    report: &mut CheckReport,
+) {
     let Some(table) = &destination.takeover else {
         return;
     };
-    let takeover = Takeover::new(reached.cluster.clone(), table, &destination.connection);
+    let takeover = Takeover::new(connected.cluster.clone(), table, &destination.connection);
     match takeover.check().await {
         Ok(()) => {
             let found = format!(
@@ -20,6 +24,11 @@ pub(super) async fn check(destination: &Destination, reached: &Reached, report: 
             );
             report.ok(WHAT, "destination", found);
         }
-        Err(trouble) => report.fail(WHAT, "destination", trouble.to_string(), super::SEE_FOUND),
+        Err(last_error) => report.fail(
+            WHAT,
+            "destination",
+            last_error.to_string(),
+            super::SEE_FOUND,
+        ),
     }
 }

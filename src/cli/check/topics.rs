@@ -11,7 +11,7 @@ use super::permissions::{
 use super::prefix;
 use super::report::{CheckReport, some};
 use crate::cli::survey::topics::{MirrorTopics, Topic, TopicPlan, count};
-use crate::cli::survey::{Obstacle, Pair, Reached};
+use crate::cli::survey::{Connected, Pair, SurveyError};
 use crate::cli::tools::Tools;
 use crate::config::{Mirror, NamePatterns};
 use crate::domain::error_chain::chain;
@@ -53,7 +53,7 @@ fn planned_topics<'t>(
     const CREATION: &str = "topic creation";
     let (mut compacted, mut creatable, mut refused) = (Vec::new(), 0_usize, 0_usize);
     // A silent cluster has the same reason for all topics, which share a row.
-    let mut unknown: BTreeMap<&Obstacle, Vec<&Arc<str>>> = BTreeMap::new();
+    let mut unknown: BTreeMap<&SurveyError, Vec<&Arc<str>>> = BTreeMap::new();
     for (name, topic) in topics {
         match &topic.plan {
             TopicPlan::Create { source, .. } | TopicPlan::Keep { source, .. } => {
@@ -76,16 +76,16 @@ fn planned_topics<'t>(
                 let found = format!("{name}: {reason}");
                 report.fail("partitions", label, found, super::SEE_FOUND);
             }
-            TopicPlan::Uncreatable(Obstacle { found, remedy }) => {
+            TopicPlan::Uncreatable(SurveyError { found, remedy }) => {
                 refused = refused.saturating_add(1);
                 report.fail(CREATION, label, found, remedy);
             }
-            TopicPlan::Unknown(obstacle) => unknown.entry(obstacle).or_default().push(name),
+            TopicPlan::Unknown(error) => unknown.entry(error).or_default().push(name),
             // An operator or another mirror has the topic.
             TopicPlan::Leave(_) | TopicPlan::Taken(_) => {}
         }
     }
-    for (Obstacle { found, remedy }, topics) in unknown {
+    for (SurveyError { found, remedy }, topics) in unknown {
         let remedy = match &**remedy {
             "" => "look at the broker's log",
             remedy => remedy,
@@ -109,7 +109,7 @@ fn planned_topics<'t>(
 }
 
 /// The resource name for `kafka-acls.sh`: the topic if the pattern is a plain name, else all topics.
-fn meant(pattern: &str) -> &str {
+fn acl_resource(pattern: &str) -> &str {
     let of_a_name = |c: char| c.is_ascii_alphanumeric() || "._-".contains(c);
     if pattern.chars().all(of_a_name) {
         pattern
@@ -139,7 +139,7 @@ fn matching(
                 format!(
                     "nothing if the topic is created later; else correct the pattern (it must match the whole name), or let truemirror \
                      see the topic: {}",
-                    tools.grant(&["Read", "Describe", "DescribeConfigs"], &["--topic", meant(text)])
+                    tools.grant(&["Read", "Describe", "DescribeConfigs"], &["--topic", acl_resource(text)])
                 ),
             );
         }
@@ -158,8 +158,8 @@ fn matching(
                 "nothing; to remove this row, add the topic to mirror.topics.exclude",
             );
         } else if !topic.error.is_none() {
-            let look = "look at the topic with kafka-topics.sh --describe";
-            report.fail("topics", label, format!("{name}: {}", topic.error), look);
+            let remedy = "look at the topic with kafka-topics.sh --describe";
+            report.fail("topics", label, format!("{name}: {}", topic.error), remedy);
         } else {
             matched.insert(Arc::clone(name), topic.clone());
         }
@@ -167,7 +167,7 @@ fn matching(
     matched
 }
 
-fn replication(mirror: &Mirror, destination: &Reached, report: &mut CheckReport) {
+fn replication(mirror: &Mirror, destination: &Connected, report: &mut CheckReport) {
     const CHECK: &str = "replication factor";
     let label = mirror.name.as_str();
     let wanted = mirror.topics.replication_factor;
@@ -199,7 +199,7 @@ async fn permissions(
     let label = mirror.name.as_str();
     let all: Vec<Arc<str>> = matched.keys().cloned().collect();
     let to_read = [READ, DESCRIBE, DESCRIBE_CONFIGS];
-    may(source, "source permissions", label, &all, &to_read, report).await;
+    check_rights(source, "source permissions", label, &all, &to_read, report).await;
 
     let there = |name: &Arc<str>| destination.metadata.topics.get(name);
     let (growing, settled): (Vec<_>, Vec<_>) = all
@@ -221,13 +221,13 @@ async fn permissions(
     ];
     let to_grow = [to_write.as_slice(), &[ALTER]].concat();
     const CHECK: &str = "destination permissions";
-    may(destination, CHECK, label, &settled, &to_write, report).await;
-    may(destination, CHECK, label, &growing, &to_grow, report).await;
+    check_rights(destination, CHECK, label, &settled, &to_write, report).await;
+    check_rights(destination, CHECK, label, &growing, &to_grow, report).await;
 }
 
 /// Checks the `needed` rights on `topics`. Topics with the same missing rights share a row.
-async fn may(
-    cluster: &Reached,
+async fn check_rights(
+    cluster: &Connected,
     check: &str,
     label: &str,
     topics: &[Arc<str>],
@@ -237,14 +237,14 @@ async fn may(
     if topics.is_empty() {
         return;
     }
-    let look = "look at the broker's log";
+    let remedy = "look at the broker's log";
     let connection = match cluster.cluster.any(Lane::Control).await {
         Ok(connection) => connection,
-        Err(error) => return report.fail(check, label, chain(&error).to_string(), look),
+        Err(error) => return report.fail(check, label, chain(&error).to_string(), remedy),
     };
     let allowed = match allowed(&connection, topics, cluster.timeout).await {
         Ok(allowed) => allowed,
-        Err(error) => return report.fail(check, label, chain(&error).to_string(), look),
+        Err(error) => return report.fail(check, label, chain(&error).to_string(), remedy),
     };
     let mut lacking: BTreeMap<Vec<&str>, Vec<&str>> = BTreeMap::new();
     for topic in topics {

@@ -25,16 +25,16 @@ use crate::wire::records::Record;
 const OWNER: &str = "\u{0}drill";
 
 /// How long a cluster may take for one change.
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Pause between two checks of a condition that a drill waits for.
-pub(super) const LOOK: Duration = Duration::from_millis(20);
+pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-/// Why a step failed, in words for the operator.
+/// The message of a failed step.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Fault(pub(super) String);
+pub(super) struct StepError(pub(super) String);
 
-impl<E: Error + 'static> From<E> for Fault {
+impl<E: Error + 'static> From<E> for StepError {
     fn from(error: E) -> Self {
         Self(chain(&error).to_string())
     }
@@ -63,7 +63,7 @@ impl Canary {
     }
 
     /// Deletes the topics of a drill on both clusters. Returns how many there were.
-    pub(super) async fn remove(&self) -> Result<usize, Fault> {
+    pub(super) async fn remove(&self) -> Result<usize, StepError> {
         let mut removed = 0_usize;
         for cluster in [&self.source, &self.destination] {
             for topic in [&self.name, &self.state_topic] {
@@ -82,7 +82,7 @@ impl Canary {
     }
 
     /// True if the destination has the ACL that denies writes to the topic.
-    pub(super) async fn is_denied(&self) -> Result<bool, Fault> {
+    pub(super) async fn is_denied(&self) -> Result<bool, StepError> {
         let connection = self.destination.any(Lane::Control).await?;
         let rule = rule(&self.name);
         let found = describe_acls_like(&connection, &rule, false, self.request_timeout).await?;
@@ -90,13 +90,13 @@ impl Canary {
     }
 
     /// True if there was a topic of this name.
-    async fn delete(&self, cluster: &Cluster, topic: &Arc<str>) -> Result<bool, Fault> {
-        let deadline = Instant::now() + PATIENCE;
+    async fn delete(&self, cluster: &Cluster, topic: &Arc<str>) -> Result<bool, StepError> {
+        let deadline = Instant::now() + TIMEOUT;
         let mut was_there = false;
         while let Some(topic_id) = topic_id(cluster, topic).await? {
             if Instant::now() >= deadline {
                 let side = cluster.side();
-                return Err(Fault(format!(
+                return Err(StepError(format!(
                     "the {side} still shows topic {topic}, which was deleted"
                 )));
             }
@@ -110,13 +110,13 @@ impl Canary {
                     ) => {}
                 Err(error) => return Err(refused(cluster, &error, "Delete")),
             }
-            sleep(LOOK).await;
+            sleep(POLL_INTERVAL).await;
         }
         Ok(was_there)
     }
 
     /// Creates the topic at the source, with one partition.
-    pub(super) async fn create(&self) -> Result<(), Fault> {
+    pub(super) async fn create(&self) -> Result<(), StepError> {
         let topic = NewTopic {
             name: Arc::clone(&self.name),
             partitions: 1,
@@ -132,17 +132,17 @@ impl Canary {
         Ok(())
     }
 
-    async fn id(&self, cluster: &Cluster) -> Result<TopicId, Fault> {
-        retried(|| async {
+    async fn id(&self, cluster: &Cluster) -> Result<TopicId, StepError> {
+        with_retries(|| async {
             let (side, topic) = (cluster.side(), &self.name);
             let id = topic_id(cluster, topic).await?;
-            id.ok_or_else(|| Fault(format!("the {side} does not show topic {topic}")))
+            id.ok_or_else(|| StepError(format!("the {side} does not show topic {topic}")))
         })
         .await
     }
 
     /// A producer for the topic of one cluster.
-    pub(super) async fn writer(&self, cluster: &Cluster) -> Result<Writer, Fault> {
+    pub(super) async fn writer(&self, cluster: &Cluster) -> Result<Writer, StepError> {
         let id = self.id(cluster).await?;
         let partition = self.partition();
         let owner = format!("{OWNER} {}", cluster.side());
@@ -153,59 +153,62 @@ impl Canary {
     }
 
     /// The high watermark of the topic.
-    pub(super) async fn end(&self, cluster: &Cluster) -> Result<i64, Fault> {
-        retried(|| async {
+    pub(super) async fn end(&self, cluster: &Cluster) -> Result<i64, StepError> {
+        with_retries(|| async {
             let (found, _) = logs(cluster, [self.partition()], self.request_timeout).await;
             let end = found.get(&self.partition()).map(|log| *log.end());
             end.ok_or_else(|| {
                 cluster.request_refresh();
                 let (side, topic) = (cluster.side(), &self.name);
-                Fault(format!("the {side} does not say where topic {topic} ends"))
+                StepError(format!("the {side} does not say where topic {topic} ends"))
             })
         })
         .await
     }
 
     /// Commits an offset of the group.
-    pub(super) async fn commit(&self, cluster: &Cluster, offset: i64) -> Result<(), Fault> {
+    pub(super) async fn commit(&self, cluster: &Cluster, offset: i64) -> Result<(), StepError> {
         let committed = Committed {
             offset,
             metadata: "".into(),
         };
         let offsets = BTreeMap::from([(self.partition(), committed)]);
-        retried(|| async {
+        with_retries(|| async {
             let connection = self.coordinator(cluster).await?;
             let limit = self.request_timeout;
-            let answer = commit_offsets(&connection, &self.name, &offsets, limit).await?;
-            match answer.into_iter().find(|(_, code)| !code.is_none()) {
+            let response = commit_offsets(&connection, &self.name, &offsets, limit).await?;
+            match response.into_iter().find(|(_, code)| !code.is_none()) {
                 None => Ok(()),
-                Some((_, code)) => Err(Fault(format!("commit of group {}: {code}", self.name))),
+                Some((_, code)) => Err(StepError(format!("commit of group {}: {code}", self.name))),
             }
         })
         .await
     }
 
     /// The offset that the group has committed.
-    pub(super) async fn committed(&self, cluster: &Cluster) -> Result<i64, Fault> {
-        retried(|| async {
+    pub(super) async fn committed(&self, cluster: &Cluster) -> Result<i64, StepError> {
+        with_retries(|| async {
             let connection = self.coordinator(cluster).await?;
             let groups = [Arc::clone(&self.name)];
-            let answer = fetch_offsets(&connection, &groups, self.request_timeout).await?;
-            let offsets = answer.into_iter().find_map(|(_, offsets)| offsets.ok());
+            let response = fetch_offsets(&connection, &groups, self.request_timeout).await?;
+            let offsets = response.into_iter().find_map(|(_, offsets)| offsets.ok());
             let found = offsets.and_then(|offsets| Some(offsets.get(&self.partition())?.offset));
             let (side, group) = (cluster.side(), &self.name);
-            found.ok_or_else(|| Fault(format!("group {group} has no offset at the {side}")))
+            found.ok_or_else(|| StepError(format!("group {group} has no offset at the {side}")))
         })
         .await
     }
 
-    async fn coordinator(&self, cluster: &Cluster) -> Result<Connection, Fault> {
+    async fn coordinator(&self, cluster: &Cluster) -> Result<Connection, StepError> {
         let groups = [Arc::clone(&self.name)];
         let found = coordinators(cluster, &groups, self.request_timeout).await?;
         match found.into_values().next() {
             Some(Ok(broker)) => Ok(cluster.broker(broker, Lane::Groups).await?),
-            Some(Err(code)) => Err(Fault(format!("coordinator of group {}: {code}", self.name))),
-            None => Err(Fault(format!("group {} has no coordinator", self.name))),
+            Some(Err(code)) => Err(StepError(format!(
+                "coordinator of group {}: {code}",
+                self.name
+            ))),
+            None => Err(StepError(format!("group {} has no coordinator", self.name))),
         }
     }
 
@@ -215,7 +218,7 @@ impl Canary {
         cluster: &Cluster,
         from: i64,
         end: i64,
-    ) -> Result<Vec<Record>, Fault> {
+    ) -> Result<Vec<Record>, StepError> {
         let id = self.id(cluster).await?;
         let options = ReadOptions::new(Lane::Compare, true);
         let range = from..end;
@@ -236,12 +239,12 @@ pub(super) struct Writer {
 
 impl Writer {
     /// Appends `count` records. Each has its own offset as its value. Returns the next offset when all in-sync replicas have them.
-    pub(super) async fn write(&mut self, count: i64) -> Result<i64, Fault> {
-        let written = timeout(PATIENCE, self.try_to_write(count)).await;
-        written.unwrap_or_else(|_| Err(Fault("the cluster takes no records".to_owned())))
+    pub(super) async fn write(&mut self, count: i64) -> Result<i64, StepError> {
+        let written = timeout(TIMEOUT, self.try_to_write(count)).await;
+        written.unwrap_or_else(|_| Err(StepError("the cluster takes no records".to_owned())))
     }
 
-    async fn try_to_write(&mut self, count: i64) -> Result<i64, Fault> {
+    async fn try_to_write(&mut self, count: i64) -> Result<i64, StepError> {
         loop {
             let cursor = match self.appender.settle().await {
                 Standing::Ready { cursor } => cursor,
@@ -261,7 +264,7 @@ impl Writer {
             });
             match self.appender.append_now(records.collect()).await {
                 Appended::Yes { .. } => return Ok(end),
-                // The next round asks where the log ends.
+                // The next round reads the end of the log.
                 Appended::Doubt => {}
                 Appended::Failed(failure) => return Err(failure.into()),
                 Appended::Impossible(error) => return Err(error.into()),
@@ -270,19 +273,21 @@ impl Writer {
     }
 }
 
-/// Retries a question. Brokers learn of a new topic, leader or coordinator after the controller has answered.
-async fn retried<T, F: Future<Output = Result<T, Fault>>>(ask: impl Fn() -> F) -> Result<T, Fault> {
-    let deadline = Instant::now() + PATIENCE;
+/// Retries a request. Brokers learn of a new topic, leader or coordinator after the controller has responded.
+async fn with_retries<T, F: Future<Output = Result<T, StepError>>>(
+    attempt: impl Fn() -> F,
+) -> Result<T, StepError> {
+    let deadline = Instant::now() + TIMEOUT;
     loop {
-        match ask().await {
-            Err(_) if Instant::now() < deadline => sleep(LOOK).await,
-            answer => return answer,
+        match attempt().await {
+            Err(_) if Instant::now() < deadline => sleep(POLL_INTERVAL).await,
+            response => return response,
         }
     }
 }
 
 /// The id of a topic; `None` if there is no such topic.
-async fn topic_id(cluster: &Cluster, topic: &Arc<str>) -> Result<Option<TopicId>, Fault> {
+async fn topic_id(cluster: &Cluster, topic: &Arc<str>) -> Result<Option<TopicId>, StepError> {
     let metadata = cluster
         .refresh(Topics::Named(vec![Arc::clone(topic)]))
         .await?;
@@ -292,15 +297,15 @@ async fn topic_id(cluster: &Cluster, topic: &Arc<str>) -> Result<Option<TopicId>
         .map(|found| found.topic_id))
 }
 
-fn refused(cluster: &Cluster, error: &AdminError, operation: &str) -> Fault {
-    let words = chain(error);
+fn refused(cluster: &Cluster, error: &AdminError, operation: &str) -> StepError {
+    let message = chain(error);
     match error.code() {
         Some(ErrorCode::TOPIC_AUTHORIZATION_FAILED | ErrorCode::CLUSTER_AUTHORIZATION_FAILED) => {
-            Fault(format!(
-                "{words}; a drill needs {operation} on topics with the prefix truemirror-drill- at the {} (docs/permissions.md)",
+            StepError(format!(
+                "{message}; a drill needs {operation} on topics with the prefix truemirror-drill- at the {} (docs/permissions.md)",
                 cluster.side()
             ))
         }
-        _ => Fault(words.to_string()),
+        _ => StepError(message.to_string()),
     }
 }

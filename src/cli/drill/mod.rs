@@ -15,7 +15,7 @@ use tokio::time::{Instant, sleep, timeout};
 use tokio_util::task::TaskTracker;
 use toml::{Table, Value};
 
-use self::canary::{Canary, Fault, LOOK};
+use self::canary::{Canary, POLL_INTERVAL, StepError};
 pub use self::report::{DrillReport, Loss};
 use super::ConfigArgs;
 use super::mirrors::{Endpoint, NotOneMirror, only};
@@ -53,7 +53,7 @@ pub struct DrillArgs {
 /// Why a drill could not begin.
 #[derive(Debug, thiserror::Error)]
 pub enum DrillError {
-    /// The configuration has faults.
+    /// The configuration has errors.
     #[error(transparent)]
     Config(#[from] ConfigErrors),
     /// Not one mirror.
@@ -68,7 +68,7 @@ pub enum DrillError {
 }
 
 /// How long one step may take.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The job for the ACL retries a passing error within this time.
 const JOB_RETRY: Duration = Duration::from_secs(7);
@@ -118,8 +118,8 @@ where
         let running = run(own, PathBuf::new());
         tokio::select! {
             ended = running => {
-                let words = ended.err().unwrap_or_else(|| "interrupted".to_owned());
-                report.add("run truemirror for the canary topic", Duration::ZERO, &Err(Fault(words)));
+                let message = ended.err().unwrap_or_else(|| "interrupted".to_owned());
+                report.add("run truemirror for the canary topic", Duration::ZERO, &Err(StepError(message)));
             }
             // The report has the outcome.
             _ = fail_over(&canary, &listener, &mut report) => {}
@@ -137,23 +137,23 @@ where
 async fn step<T>(
     report: &mut DrillReport,
     name: &'static str,
-    work: impl Future<Output = Result<(T, String), Fault>>,
-) -> Result<T, Fault> {
+    work: impl Future<Output = Result<(T, String), StepError>>,
+) -> Result<T, StepError> {
     let begun = Instant::now();
-    let done = timeout(PATIENCE, work).await;
-    let done = done.unwrap_or_else(|_| Err(Fault(format!("not done within {PATIENCE:?}"))));
+    let done = timeout(TIMEOUT, work).await;
+    let done = done.unwrap_or_else(|_| Err(StepError(format!("not done within {TIMEOUT:?}"))));
     let outcome = done.as_ref().map(|(_, result)| result.clone());
-    report.add(name, begun.elapsed(), &outcome.map_err(Fault::clone));
+    report.add(name, begun.elapsed(), &outcome.map_err(StepError::clone));
     done.map(|(value, _)| value)
 }
 
-async fn remove(canary: &Canary) -> Result<((), String), Fault> {
+async fn remove(canary: &Canary) -> Result<((), String), StepError> {
     let count = canary.remove().await?;
     Ok(((), format!("{count} topics")))
 }
 
 /// Deletes what an interrupted drill has left, and makes the canary topic.
-async fn prepare(canary: &Canary, report: &mut DrillReport) -> Result<(), Fault> {
+async fn prepare(canary: &Canary, report: &mut DrillReport) -> Result<(), StepError> {
     let name = "delete topics of an interrupted drill";
     step(report, name, remove(canary)).await?;
     let work = async {
@@ -174,15 +174,15 @@ async fn fail_over(
     canary: &Canary,
     listener: &Address,
     report: &mut DrillReport,
-) -> Result<(), Fault> {
+) -> Result<(), StepError> {
     let tasks = TaskTracker::new();
     let work = async {
         let connection = loop {
             let client = "truemirror-drill".into();
-            match connect(listener, &Secured::default(), client, PATIENCE, &tasks).await {
+            match connect(listener, &Secured::default(), client, TIMEOUT, &tasks).await {
                 Ok(connection) => break connection,
                 // The listener is about to open.
-                Err(_) => sleep(LOOK).await,
+                Err(_) => sleep(POLL_INTERVAL).await,
             }
         };
         until(
@@ -197,7 +197,7 @@ async fn fail_over(
     let connection = step(report, "mirror the topic to the destination", work).await?;
     let work = async {
         while canary.committed(&canary.destination).await? != GROUP_OFFSET {
-            sleep(LOOK).await;
+            sleep(POLL_INTERVAL).await;
         }
         Ok(((), String::new()))
     };
@@ -224,15 +224,15 @@ async fn fail_over(
             }],
             ..StopMirrorTopicsRequest::default()
         };
-        let answer = connection.call(&request, PATIENCE).await?;
-        if !answer.error_code.is_none() {
-            let words = answer.error_message.unwrap_or_else(|| "".into());
-            return Err(Fault(format!("{} {words}", answer.error_code)));
+        let response = connection.call(&request, TIMEOUT).await?;
+        if !response.error_code.is_none() {
+            let message = response.error_message.unwrap_or_else(|| "".into());
+            return Err(StepError(format!("{} {message}", response.error_code)));
         }
         until(&connection, canary, PartitionState::Stopped, end).await?;
         // The drill is a super user, so its own write would not show the ACL.
         while canary.denies_writes && canary.is_denied().await? {
-            sleep(LOOK).await;
+            sleep(POLL_INTERVAL).await;
         }
         Ok(((), String::new()))
     };
@@ -253,7 +253,7 @@ async fn fail_over(
         let fits =
             |record: &Record| record.value.as_deref() == Some(record.offset.to_string().as_bytes());
         if let Some(other) = records.iter().find(|record| !fits(record)) {
-            return Err(Fault(format!(
+            return Err(StepError(format!(
                 "offset {} has another record than at the source",
                 other.offset
             )));
@@ -262,7 +262,7 @@ async fn fail_over(
         let expected = end.saturating_sub(from).saturating_add(10);
         let found = i64::try_from(records.len()).unwrap_or(i64::MAX);
         if found != expected {
-            return Err(Fault(format!(
+            return Err(StepError(format!(
                 "the group reads {found} records, not {expected}"
             )));
         }
@@ -280,18 +280,18 @@ async fn until(
     canary: &Canary,
     state: PartitionState,
     records: i64,
-) -> Result<(), Fault> {
+) -> Result<(), StepError> {
     let request = DescribeClusterMirrorsRequest {
         mirror_names: vec![Arc::clone(&canary.name)],
         ..DescribeClusterMirrorsRequest::default()
     };
     loop {
-        let answer = connection.call(&request, PATIENCE).await?;
-        let topics = answer.mirrors.iter().flat_map(|mirror| &mirror.topics);
+        let response = connection.call(&request, TIMEOUT).await?;
+        let topics = response.mirrors.iter().flat_map(|mirror| &mirror.topics);
         for partition in topics.flat_map(|topic| &topic.partitions) {
             if *partition.state_value == *PartitionState::Failed.name() {
-                let words = partition.error_message.as_deref().unwrap_or_default();
-                return Err(Fault(format!("the partition is FAILED: {words}")));
+                let message = partition.error_message.as_deref().unwrap_or_default();
+                return Err(StepError(format!("the partition is FAILED: {message}")));
             }
             if *partition.state_value == *state.name()
                 && canary.end(&canary.destination).await? >= records
@@ -299,31 +299,31 @@ async fn until(
                 return Ok(());
             }
         }
-        sleep(LOOK).await;
+        sleep(POLL_INTERVAL).await;
     }
 }
 
 /// Waits until an ACL denies writes to the copy. Fails with the error of the job that creates the ACL.
-async fn until_denied(connection: &Connection, canary: &Canary) -> Result<((), String), Fault> {
+async fn until_denied(connection: &Connection, canary: &Canary) -> Result<((), String), StepError> {
     let request = DescribeClusterMirrorsRequest::default();
     let mut failing_since = None;
     while canary.is_denied().await != Ok(true) {
-        let answer = connection.call(&request, PATIENCE).await?;
-        let mut jobs = answer.mirrors.iter().flat_map(|mirror| &mirror.jobs);
+        let response = connection.call(&request, TIMEOUT).await?;
+        let mut jobs = response.mirrors.iter().flat_map(|mirror| &mirror.jobs);
         let job = jobs.find(|job| *job.name == *JobName::ReadOnly.name());
         if let Some(error) = job.and_then(|job| job.error_message.as_deref())
             && failing_since.get_or_insert_with(Instant::now).elapsed() > JOB_RETRY
         {
-            return Err(Fault(error.to_owned()));
+            return Err(StepError(error.to_owned()));
         }
-        sleep(LOOK).await;
+        sleep(POLL_INTERVAL).await;
     }
     Ok(((), String::new()))
 }
 
 /// Writes to the source, and compares both ends after each write. Returns the end of the source and the largest loss that a failover would
 /// have had.
-async fn load(canary: &Canary) -> Result<(i64, Loss), Fault> {
+async fn load(canary: &Canary) -> Result<(i64, Loss), StepError> {
     let begun = Instant::now();
     let mut writer = canary.writer(&canary.source).await?;
     let mut written: VecDeque<(i64, Instant)> = VecDeque::new();
@@ -341,7 +341,7 @@ async fn load(canary: &Canary) -> Result<(i64, Loss), Fault> {
         if begun.elapsed() >= LOAD {
             return Ok((end, loss));
         }
-        sleep(LOOK).await;
+        sleep(POLL_INTERVAL).await;
     }
 }
 

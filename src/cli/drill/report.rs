@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use serde::Serialize;
 
-use super::canary::Fault;
+use super::canary::StepError;
 use crate::cli::output::to_json;
 
 /// What a failover would have lost.
@@ -53,7 +53,7 @@ impl DrillReport {
         &mut self,
         name: &'static str,
         took: Duration,
-        outcome: &Result<String, Fault>,
+        outcome: &Result<String, StepError>,
     ) {
         self.steps.push(Step {
             name,
@@ -118,7 +118,11 @@ mod tests {
             &Ok("5 records".to_owned()),
         );
         assert!(!report.failed());
-        report.add("two", Duration::ZERO, &Err(Fault("no right".to_owned())));
+        report.add(
+            "two",
+            Duration::ZERO,
+            &Err(StepError("no right".to_owned())),
+        );
         assert!(report.failed());
         let text = report.to_string();
         for part in [

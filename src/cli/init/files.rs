@@ -1,4 +1,4 @@
-//! Writes the files of `init`: the configuration and typed passwords. Never replaces a file without an order. Must not ask.
+//! Writes the files of `init`: the configuration and typed passwords. Never replaces a file without consent. Must not prompt.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write};
@@ -20,7 +20,7 @@ pub(super) struct Files {
 impl Files {
     /// Fails if no file can be created beside `config`.
     pub(super) fn beside(config: &Path) -> io::Result<Self> {
-        // A link keeps its place.
+        // Replace the target of a link, not the link.
         let config = fs::canonicalize(config).or_else(|_| std::path::absolute(config))?;
         let files = Self {
             config,
@@ -38,7 +38,7 @@ impl Files {
             .with_extension(format!("draft-{}", std::process::id()))
     }
 
-    /// The place of a password, such as `truemirror.source-password`.
+    /// The path of a password file, such as `truemirror.source-password`.
     pub(super) fn place(&self, name: &str) -> PathBuf {
         self.config.with_extension(name)
     }
@@ -114,7 +114,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_file_is_replaced_only_by_order_and_a_password_stays_only_with_its_configuration() {
+    fn replacing_needs_consent_and_passwords_stay_only_with_their_configuration() {
         let dir = tempfile::tempdir().unwrap();
         let config = dir.path().join("truemirror.toml");
         let names = || {

@@ -1,55 +1,69 @@
-//! Asks a person for the security keys that a connection lacks, and stores typed passwords. Must not connect.
+//! Prompts for the security keys that a connection lacks, and stores typed passwords. Must not connect.
 
 use super::files::Files;
-use super::person::Person;
-use super::security::{Keys, Lack};
+use super::prompt::Prompt;
+use super::security::{Keys, MissingSetting};
 use super::{InitError, may_replace};
 use crate::kafka::cluster::Side;
 
-/// The keys of one cluster, and somebody who can complete them.
+/// The keys of one cluster, and the prompt that completes them.
 pub(super) struct Missing<'a> {
     pub(super) side: Side,
-    /// Keys whose values are the usual answers.
+    /// The defaults of the prompts.
     pub(super) like: &'a Keys,
     pub(super) keys: &'a mut Keys,
-    pub(super) person: &'a Person,
+    pub(super) prompt: &'a Prompt,
     pub(super) files: &'a mut Files,
 }
 
 impl Missing<'_> {
-    /// Asks for the keys that a connection lacks.
-    pub(super) fn ask_for(&mut self, lack: Lack) -> Result<(), InitError> {
+    /// Prompts for the keys that a connection lacks.
+    pub(super) fn prompt_for(&mut self, missing_setting: MissingSetting) -> Result<(), InitError> {
         let side = self.side;
-        if matches!(lack, Lack::Authority | Lack::Files) {
+        if matches!(
+            missing_setting,
+            MissingSetting::Authority | MissingSetting::Files
+        ) {
             let question = format!("File with the authority of the {side}'s certificates (PEM)");
-            self.ask("ca_file", &question, None)?;
+            self.read("ca_file", &question, None)?;
         }
-        if matches!(lack, Lack::Certificate | Lack::Files) {
-            self.ask("cert_file", "File with our certificate (PEM)", None)?;
-            let key = self.ask("key_file", "File with its key (PEM)", None)?;
+        if matches!(
+            missing_setting,
+            MissingSetting::Certificate | MissingSetting::Files
+        ) {
+            self.read("cert_file", "File with our certificate (PEM)", None)?;
+            let key = self.read("key_file", "File with its key (PEM)", None)?;
             if std::fs::read_to_string(key).is_ok_and(|text| text.contains("ENCRYPTED")) {
                 let name = format!("{side}-key-password");
                 self.password("key_password_file", "Password of the key", &name)?;
             }
         }
-        if let Lack::Mechanism(name) = lack {
+        if let MissingSetting::Mechanism(name) = missing_setting {
             self.keys.set("sasl_mechanism", name);
         }
-        if matches!(lack, Lack::Login | Lack::Mechanism(_)) {
+        if matches!(
+            missing_setting,
+            MissingSetting::Login | MissingSetting::Mechanism(_)
+        ) {
             let question = "SASL mechanism: SCRAM-SHA-512, SCRAM-SHA-256 or PLAIN";
-            self.ask("sasl_mechanism", question, Some("SCRAM-SHA-512"))?;
+            self.read("sasl_mechanism", question, Some("SCRAM-SHA-512"))?;
             let question = format!("User at the {side}");
-            self.ask("username", &question, Some("truemirror"))?;
+            self.read("username", &question, Some("truemirror"))?;
             self.password("password_file", "Password", &format!("{side}-password"))?;
         }
         Ok(())
     }
 
-    /// Sets a key to the answer.
-    fn ask(&mut self, key: &str, question: &str, usual: Option<&str>) -> Result<String, InitError> {
+    /// Prompts for the value of a key, and sets it.
+    fn read(
+        &mut self,
+        key: &str,
+        question: &str,
+        usual: Option<&str>,
+    ) -> Result<String, InitError> {
         let known = [self.keys.get(key), self.like.get(key), usual];
         let known = known.into_iter().flatten().next();
-        let answer = self.person.ask(question, known, |answer| {
+        let answer = self.prompt.read(question, known, |answer| {
             if answer.is_empty() {
                 return Err("an answer is needed".to_owned());
             }
@@ -65,9 +79,9 @@ impl Missing<'_> {
     /// Stores a password in a file beside the configuration, and sets `key` to this file.
     fn password(&mut self, key: &str, question: &str, name: &str) -> Result<(), InitError> {
         let place = self.files.place(name);
-        let password = self.person.password(question)?;
+        let password = self.prompt.password(question)?;
         if self.files.is_foreign(&place) {
-            may_replace(&place, Some(self.person))?;
+            may_replace(&place, Some(self.prompt))?;
         }
         let written = self.files.write_password(&place, &password);
         written.map_err(|source| InitError::Write {
@@ -75,7 +89,7 @@ impl Missing<'_> {
             source,
         })?;
         let stored = format!("  stored in {}", place.display());
-        self.person.tell(&stored)?;
+        self.prompt.show(&stored)?;
         self.keys.set(key, &place.to_string_lossy());
         Ok(())
     }

@@ -1,10 +1,10 @@
-//! `truemirror init`: looks at two clusters and writes the configuration of a mirror between them. Must not change a cluster, nor
-//! replace a file without an order.
+//! `truemirror init`: inspects two clusters and writes the configuration of a mirror between them. Must not change a cluster, nor
+//! replace a file without consent.
 
-mod end;
+mod cluster_input;
 mod files;
 mod missing;
-mod person;
+mod prompt;
 mod security;
 mod text;
 
@@ -14,20 +14,20 @@ use std::sync::Arc;
 
 use clap::Args;
 
-use self::end::End;
+use self::cluster_input::ClusterInput;
 use self::files::Files;
-use self::person::Person;
+use self::prompt::Prompt;
 use self::security::Keys;
 use self::text::{configuration, shortened, usual};
 use super::ConfigArgs;
 use super::output::counted;
 use super::selection::{Selection, literal, topic_list};
-use super::typed::TypedError;
+use super::stdin::StdinError;
 use crate::config::{Config, ConfigErrors};
 use crate::domain::address::{Address, BadAddress};
 use crate::kafka::cluster::{Metadata, Side};
 
-/// The name of the mirror if nobody gives another.
+/// The default name of the mirror.
 const USUAL_NAME: &str = "source-to-destination";
 
 /// Arguments of `init`.
@@ -73,7 +73,7 @@ fn pair(text: &str) -> Result<(String, String), String> {
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum InitError {
-    /// Nobody is there to ask.
+    /// An argument is missing, and there is no terminal.
     #[error("{flag} is missing: add it, or run the command in a terminal")]
     Missing {
         /// The argument.
@@ -90,7 +90,7 @@ pub enum InitError {
     Write {
         /// The file.
         path: PathBuf,
-        /// What the system says.
+        /// The error of the system.
         source: io::Error,
     },
     /// A cluster cannot be reached.
@@ -112,15 +112,15 @@ pub enum InitError {
         "the source shows no topics: create a topic, grant its user Describe on topics, or name topics of the future with --topics"
     )]
     NoTopics,
-    /// The answers do not make a valid configuration.
+    /// The inputs do not make a valid configuration.
     #[error("{0}")]
     Config(#[from] ConfigErrors),
     /// An address that the client does not take.
     #[error("{0}")]
     Address(#[from] BadAddress),
-    /// An answer cannot be read.
+    /// An input cannot be read.
     #[error("{0}")]
-    Typed(#[from] TypedError),
+    Typed(#[from] StdinError),
     /// Standard output.
     #[error("cannot write the result: {0}")]
     Output(#[source] io::Error),
@@ -133,32 +133,32 @@ impl InitError {
     }
 }
 
-/// Writes the configuration. Returns it if the person at the terminal wants to check it now.
+/// Writes the configuration. Returns it if the operator wants to check it now.
 ///
 /// # Errors
 /// See [`InitError`].
 pub async fn init(args: &InitArgs) -> Result<Option<Config>, InitError> {
     let path = args.config.config.as_path();
-    let person = Person::find()?;
-    let person = person.as_ref();
+    let prompt = Prompt::open()?;
+    let prompt = prompt.as_ref();
     let refused = |source| InitError::Write {
         path: path.to_owned(),
         source,
     };
     let exists = path.symlink_metadata().is_ok();
     if exists && !args.force {
-        may_replace(path, person)?;
+        may_replace(path, prompt)?;
     }
     let mut files = Files::beside(path).map_err(refused)?;
 
-    let source = End::new(Side::Source, &args.source, &args.source_security);
-    let source = source.find(&Keys::default(), person, &mut files).await?;
-    let destination = End::new(
+    let source = ClusterInput::new(Side::Source, &args.source, &args.source_security);
+    let source = source.detect(&Keys::default(), prompt, &mut files).await?;
+    let destination = ClusterInput::new(
         Side::Destination,
         &args.destination,
         &args.destination_security,
     );
-    let destination = destination.find(&source.keys, person, &mut files).await?;
+    let destination = destination.detect(&source.keys, prompt, &mut files).await?;
     let ids = [&source, &destination].map(|end| end.metadata.cluster_id.clone());
     if let [Some(one), Some(other)] = ids
         && one == other
@@ -166,10 +166,10 @@ pub async fn init(args: &InitArgs) -> Result<Option<Config>, InitError> {
         return Err(InitError::SameCluster { id: one });
     }
 
-    let topics = topics(&args.topics, &source.metadata, person)?;
-    let name = match (&args.mirror, person) {
+    let topics = topics(&args.topics, &source.metadata, prompt)?;
+    let name = match (&args.mirror, prompt) {
         (Some(name), _) => name.clone(),
-        (None, Some(person)) => person.ask(
+        (None, Some(prompt)) => prompt.read(
             "Name of the mirror, for commands and metrics",
             Some(USUAL_NAME),
             |name| Ok(name.to_owned()),
@@ -187,21 +187,21 @@ pub async fn init(args: &InitArgs) -> Result<Option<Config>, InitError> {
     });
     let shown = path.display();
     let topics = counted(included.sum(), "topic");
-    say(&format!(
+    print(&format!(
         "wrote {shown}: mirror {name}, {topics}\n\
          next:  truemirror check --config {shown}\n       truemirror run --config {shown}\n"
     ))?;
-    let wants_check = match person {
-        Some(person) => person.agrees("Run truemirror check now? It changes nothing.", "yes")?,
+    let wants_check = match prompt {
+        Some(prompt) => prompt.confirm("Run truemirror check now? It changes nothing.", "yes")?,
         None => false,
     };
     Ok(wants_check.then_some(config))
 }
 
-fn may_replace(path: &Path, person: Option<&Person>) -> Result<(), InitError> {
+fn may_replace(path: &Path, prompt: Option<&Prompt>) -> Result<(), InitError> {
     let question = format!("{} exists. Replace it?", path.display());
-    match person {
-        Some(person) if person.agrees(&question, "no")? => Ok(()),
+    match prompt {
+        Some(prompt) if prompt.confirm(&question, "no")? => Ok(()),
         _ => Err(InitError::Exists {
             path: path.to_owned(),
         }),
@@ -212,14 +212,14 @@ fn may_replace(path: &Path, person: Option<&Person>) -> Result<(), InitError> {
 fn topics(
     given: &[String],
     source: &Metadata,
-    person: Option<&Person>,
+    prompt: Option<&Prompt>,
 ) -> Result<Vec<String>, InitError> {
     if !given.is_empty() {
         return Ok(Selection::new(given, false).included());
     }
     let all: Vec<&str> = usual(source).into_keys().collect();
     let everything = || all.iter().map(|name| literal(name)).collect();
-    let Some(person) = person else {
+    let Some(prompt) = prompt else {
         return if all.is_empty() {
             Err(InitError::NoTopics)
         } else {
@@ -228,9 +228,9 @@ fn topics(
     };
     let default = (!all.is_empty()).then(|| format!("all {}", all.len()));
     if default.is_some() {
-        person.tell(&format!("  topics of the source: {}", shortened(&all)))?;
+        prompt.show(&format!("  topics of the source: {}", shortened(&all)))?;
     }
-    let chosen = person.ask(
+    let chosen = prompt.read(
         "Topics to mirror: names or regular expressions, separated by commas",
         default.as_deref(),
         |answer| {
@@ -244,7 +244,7 @@ fn topics(
     Ok(chosen)
 }
 
-fn say(text: &str) -> Result<(), InitError> {
+fn print(text: &str) -> Result<(), InitError> {
     let mut stdout = io::stdout();
     stdout
         .write_all(text.as_bytes())

@@ -1,4 +1,4 @@
-//! The security keys of one cluster while `init` finds them out, and what an error says of a missing key. Must not connect or ask.
+//! The security keys of one cluster during `init`, and the missing key behind a connection error. Must not connect or prompt.
 
 use crate::cli::quoting;
 use crate::config::{ConfigErrors, Security};
@@ -13,9 +13,9 @@ const NOT_TEXTS: [&str; 3] = ["verify_hostname", "oauth_token_command", "oauth_e
 /// A `[....security]` table.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Keys {
-    /// The listener speaks TLS.
+    /// The listener uses TLS.
     pub(super) tls: bool,
-    /// The listener asks for a login.
+    /// The listener requires a login.
     pub(super) login: bool,
     /// The protocol was given, and is not to be found out.
     given: Option<String>,
@@ -24,7 +24,7 @@ pub(super) struct Keys {
 }
 
 impl Keys {
-    /// Takes `KEY=VALUE` pairs. Keys that need TLS or a login say what the listener speaks.
+    /// Takes `KEY=VALUE` pairs. Keys that need TLS or a login imply the protocol.
     pub(super) fn new(pairs: &[(String, String)]) -> Self {
         let mut keys = Self::default();
         for (name, text) in pairs {
@@ -99,9 +99,9 @@ impl Keys {
     }
 }
 
-/// What a connection lacks.
+/// The setting that a connection lacks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Lack {
+pub(super) enum MissingSetting {
     /// The listener does not speak plain Kafka, so probably TLS.
     Tls,
     /// A user and a password.
@@ -116,7 +116,7 @@ pub(super) enum Lack {
     Files,
 }
 
-impl Lack {
+impl MissingSetting {
     /// The arguments that give it. `flag` is the option for the cluster.
     pub(super) fn remedy(self, flag: &str) -> String {
         let pairs: &[&str] = match self {
@@ -131,26 +131,26 @@ impl Lack {
     }
 }
 
-/// What the error of a cluster says of the keys; `None` if other keys would not help.
-pub(super) fn lack(error: &ClusterError, keys: &Keys) -> Option<Lack> {
+/// The missing setting behind an error; `None` if other keys would not help.
+pub(super) fn missing_setting(error: &ClusterError, keys: &Keys) -> Option<MissingSetting> {
     let source = match error {
-        ClusterError::ClosedAtOnce { .. } => return Some(Lack::Login),
+        ClusterError::ClosedAtOnce { .. } => return Some(MissingSetting::Login),
         ClusterError::Connect { source, .. } => last(source),
         _ => return None,
     };
     match source {
-        ConnectError::Setup { .. } if !keys.tls && keys.is_open() => Some(Lack::Tls),
+        ConnectError::Setup { .. } if !keys.tls && keys.is_open() => Some(MissingSetting::Tls),
         ConnectError::Tls { source, .. } => match source {
-            TlsFault::Certificate { .. } => Some(Lack::Authority),
-            TlsFault::Refused { .. } => Some(Lack::Certificate),
+            TlsFault::Certificate { .. } => Some(MissingSetting::Authority),
+            TlsFault::Refused { .. } => Some(MissingSetting::Certificate),
             // Without a file the authorities of the system are read, and there can be none.
-            TlsFault::Files(_) if keys.get("ca_file").is_none() => Some(Lack::Authority),
-            TlsFault::Files(_) => Some(Lack::Files),
+            TlsFault::Files(_) if keys.get("ca_file").is_none() => Some(MissingSetting::Authority),
+            TlsFault::Files(_) => Some(MissingSetting::Files),
             _ => None,
         },
         ConnectError::Login { source, .. } => match &**source {
-            LoginError::Mechanism { offered, .. } => best(offered).map(Lack::Mechanism),
-            LoginError::Refused { .. } | LoginError::Secret(_) => Some(Lack::Login),
+            LoginError::Mechanism { offered, .. } => best(offered).map(MissingSetting::Mechanism),
+            LoginError::Refused { .. } | LoginError::Secret(_) => Some(MissingSetting::Login),
             _ => None,
         },
         _ => None,
@@ -220,10 +220,10 @@ mod tests {
             assert_eq!(keys.security("test").unwrap().protocol(), protocol);
         }
         let unknown = keys(&[("user", "x")]).security("--source-security");
-        let words = unknown.unwrap_err().to_string();
+        let message = unknown.unwrap_err().to_string();
         assert!(
-            words.starts_with("--source-security:2:1: user: unknown key"),
-            "{words}"
+            message.starts_with("--source-security:2:1: user: unknown key"),
+            "{message}"
         );
     }
 
@@ -270,7 +270,7 @@ mod tests {
             why: "",
         };
         for (error, known, wanted) in [
-            (setup(), &plain, Some(Lack::Tls)),
+            (setup(), &plain, Some(MissingSetting::Tls)),
             (setup(), &over_tls, None),
             (setup(), &keys(&[("protocol", "PLAINTEXT")]), None),
             (
@@ -279,25 +279,25 @@ mod tests {
                     source: lost(),
                 },
                 &plain,
-                Some(Lack::Login),
+                Some(MissingSetting::Login),
             ),
             (
                 tls(TlsFault::Certificate { why: String::new() }),
                 &over_tls,
-                Some(Lack::Authority),
+                Some(MissingSetting::Authority),
             ),
-            (tls(refused), &over_tls, Some(Lack::Certificate)),
+            (tls(refused), &over_tls, Some(MissingSetting::Certificate)),
             (tls(TlsFault::NotTls), &over_tls, None),
             (
                 login(offers("GSSAPI, PLAIN, SCRAM-SHA-256")),
                 &plain,
-                Some(Lack::Mechanism("SCRAM-SHA-256")),
+                Some(MissingSetting::Mechanism("SCRAM-SHA-256")),
             ),
             (login(offers("GSSAPI")), &plain, None),
             (login(LoginError::NotAsked), &plain, None),
             (connect(ConnectError::Closed), &plain, None),
         ] {
-            assert_eq!(lack(&error, known), wanted, "{error:?}");
+            assert_eq!(missing_setting(&error, known), wanted, "{error:?}");
         }
     }
 }

@@ -14,15 +14,15 @@ use crate::kafka::cluster::{Metadata, TopicMetadata};
 /// The most names in one comment.
 const NAMED: usize = 20;
 
-/// One cluster: how to reach it, and what it answered.
+/// One cluster: its connection settings and its metadata.
 #[derive(Debug)]
-pub(super) struct Found {
+pub(super) struct Detected {
     pub(super) servers: Vec<Address>,
     pub(super) keys: Keys,
     pub(super) metadata: Arc<Metadata>,
 }
 
-impl Found {
+impl Detected {
     /// The cluster in one line.
     pub(super) fn summary(&self) -> String {
         let id = self.metadata.cluster_id.as_deref().unwrap_or("without id");
@@ -45,8 +45,8 @@ pub(super) fn usual(source: &Metadata) -> BTreeMap<&str, &TopicMetadata> {
 /// The configuration of one mirror. `topics` are patterns.
 pub(super) fn configuration(
     mirror: &str,
-    source: &Found,
-    destination: &Found,
+    source: &Detected,
+    destination: &Detected,
     topics: &[String],
 ) -> String {
     let brokers = destination.metadata.brokers.iter();
@@ -117,7 +117,7 @@ fn included(topics: &[String], source: &Metadata) -> String {
     let mut lines = String::new();
     for text in topics {
         let mut one = NamePatterns::default();
-        // A pattern with a fault matches nothing, and the configuration is refused with the fault.
+        // An invalid pattern matches nothing. Parsing the configuration reports it later.
         one.push(text).ok();
         let matched: Vec<_> = source
             .topics
@@ -163,7 +163,7 @@ mod tests {
     use crate::kafka::cluster::{Node, PartitionMetadata};
     use crate::wire::error_code::ErrorCode;
 
-    fn found(host: &str, id: &str, topics: &[(&str, i32)]) -> Found {
+    fn found(host: &str, id: &str, topics: &[(&str, i32)]) -> Detected {
         let address: Address = format!("{host}:9092").parse().unwrap();
         let partition = || PartitionMetadata {
             leader: None,
@@ -191,7 +191,7 @@ mod tests {
             controller: None,
             topics: topics.collect(),
         };
-        Found {
+        Detected {
             servers: vec![address],
             keys: Keys::new(&[
                 ("username".into(), "it's".into()),
@@ -202,7 +202,7 @@ mod tests {
     }
 
     #[test]
-    fn the_configuration_loads_and_includes_what_was_found_and_nothing_else() {
+    fn the_configuration_loads_and_includes_only_the_found_topics() {
         let topics = [
             ("__consumer_offsets", 50),
             ("__audit", 1),

@@ -5,10 +5,10 @@ use std::io::{self, BufRead, Write};
 use std::sync::Arc;
 
 use super::members::{find, gather};
+use super::messages::refusal;
 use super::server::{OperateError, Server, ServerArgs, accepted};
-use super::show::{state_of, unanswered};
+use super::show::{state_of, unresponsive_line};
 use super::topics::{Resolved, resolve};
-use super::words::refusal;
 use crate::cli::output::counted;
 use crate::cli::selection::Selection;
 use crate::domain::state_topic::state::{DesiredState, PartitionState};
@@ -113,8 +113,8 @@ impl TopicCommand<'_> {
             return Ok((resolve(&self.selection, None, |_| true), None));
         }
         let gathered = gather(self.server, Some(self.mirror)).await?;
-        for silent in &gathered.silent {
-            write(host::stderr(), &unanswered(silent))?;
+        for unresponsive in &gathered.unresponsive {
+            write(host::stderr(), &unresponsive_line(unresponsive))?;
         }
         let mirror = find(&gathered, self.mirror)?;
         let applies = |topic: &DescribedMirrorTopic| self.change.applies_to(topic);
@@ -242,9 +242,9 @@ mod tests {
     use crate::wire::mirror_rpc::DescribedMirrorPartition;
 
     #[test]
-    fn a_pattern_means_topics_with_something_to_do() {
+    fn a_pattern_selects_only_topics_that_the_command_changes() {
         // (what is wanted; whether pause, resume and stop are useful)
-        for (desired, useful) in [
+        for (desired, applies) in [
             (Mirroring, [true, false, true]),
             (Paused, [false, true, true]),
             (Stopped, [false, false, false]),
@@ -264,7 +264,7 @@ mod tests {
                 };
                 let found = [Change::Pause, Change::Resume, Change::Stop]
                     .map(|change| change.applies_to(&topic));
-                assert_eq!(found, useful, "{desired} {state}");
+                assert_eq!(found, applies, "{desired} {state}");
                 assert_eq!(Change::Recover.applies_to(&topic), state == Failed);
             }
         }

@@ -8,7 +8,7 @@ use clap::{Arg, ArgAction, ArgMatches};
 
 use super::change::{Change, Outcome, TopicCommand, confirm, write};
 use super::json;
-use super::removals::{Previewer, in_words};
+use super::removals::{Previewer, removal_text};
 use super::server::OperateError;
 use crate::host;
 use crate::wire::mirror_rpc::MirrorRemovals;
@@ -81,7 +81,7 @@ impl TopicCommand<'_> {
         let accepted = accepted.filter(|topic| topic.error_code.is_none());
         let names: Vec<Arc<str>> = accepted.map(|topic| topic.name).collect();
         let removals = previewer.removals(&names).await;
-        let text = in_words(&removals, self.dry_run);
+        let text = removal_text(&removals, self.dry_run);
         if !text.is_empty() && !self.dry_run && !flags.yes && io::stdin().is_terminal() {
             confirm(&format!("{text}\nType yes to go on: "))?;
         } else if !flags.json {

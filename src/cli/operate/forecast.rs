@@ -191,7 +191,7 @@ fn count(loss: Option<&ForecastPartition>) -> Count {
     })
 }
 
-/// The age of the oldest missing record. While the source is silent, each record since its last answer can be missing.
+/// The age of the oldest missing record. While the source is silent, each record since its last response can be missing.
 fn lag(partition: &DescribedMirrorPartition, loss: Option<&ForecastPartition>) -> Option<Duration> {
     match loss {
         Some(loss) if loss.most_records == 0 => Some(Duration::ZERO),
@@ -244,7 +244,7 @@ impl Losses<'_> {
         self.rows.iter().map(|row| &row.topic.topic_name)
     }
 
-    /// The records that a stop leaves out although the source answers, as lines.
+    /// The records that a stop leaves out although the source responds, as lines.
     fn left_out(&self) -> impl Iterator<Item = String> {
         let halted = self.rows.iter().flat_map(|row| &row.halted);
         let open = self.rows.iter().flat_map(|row| row.open.iter().flatten());
@@ -311,10 +311,10 @@ impl Losses<'_> {
             let mirroring = row.topic.partitions.iter();
             let mirroring = mirroring.filter(|one| state_of(one) == PartitionState::Mirroring);
             mirroring.filter_map(|one| {
-                let words = one.error_message.as_deref();
-                let words = words.filter(|words| words.contains("acknowledges this"))?;
+                let message = one.error_message.as_deref();
+                let message = message.filter(|message| message.contains("acknowledges this"))?;
                 let (topic, index) = (&row.topic.topic_name, one.partition_index);
-                Some(format!("{topic}, partition {index}: {words}"))
+                Some(format!("{topic}, partition {index}: {message}"))
             })
         })
     }
@@ -348,8 +348,8 @@ impl Losses<'_> {
 
     fn groups(&self) -> Vec<String> {
         let Some(forecast) = self.forecast else {
-            let words = "the process at --server gives no forecast: it has an older version, or no such mirror in its configuration";
-            return vec![words.to_owned()];
+            let message = "the process at --server gives no forecast: it has an older version, or no such mirror in its configuration";
+            return vec![message.to_owned()];
         };
         if let Some(reason) = &forecast.groups_unknown {
             return vec![format!("records that groups read again: unknown: {reason}")];
@@ -371,17 +371,17 @@ impl Losses<'_> {
     }
 
     /// Compares the forecast with the limits.
-    pub(super) fn judge(&self, limits: &LimitArgs) -> Result<(), OperateError> {
-        let mut faults = Vec::new();
+    pub(super) fn check_limits(&self, limits: &LimitArgs) -> Result<(), OperateError> {
+        let mut errors = Vec::new();
         let records = self.records();
         if let Some(limit) = limits.max_loss.filter(|limit| !records.is_within(*limit)) {
-            faults.push(format!("missing records: {records}, --max-loss is {limit}"));
+            errors.push(format!("missing records: {records}, --max-loss is {limit}"));
         }
         // A producer's commit is acknowledged before the partitions show it.
         let is_open = |row: &&Row<'_>| row.open.as_ref().is_some_and(|open| !open.is_empty());
         if let (Some(0), Some(row)) = (limits.max_loss, self.rows.iter().find(is_open)) {
             let topic = &row.topic.topic_name;
-            faults.push(format!(
+            errors.push(format!(
                 "{topic} has an open transaction that may yet commit, --max-loss is 0"
             ));
         }
@@ -389,12 +389,12 @@ impl Losses<'_> {
         let is_within = |limit: &Duration| lag.is_some_and(|lag| lag <= *limit);
         if let Some(limit) = limits.max_lag.filter(|limit| !is_within(limit)) {
             let limit = humantime::format_duration(limit);
-            faults.push(format!("seconds: {}, --max-lag is {limit}", seconds(lag)));
+            errors.push(format!("seconds: {}, --max-lag is {limit}", seconds(lag)));
         }
-        if faults.is_empty() {
+        if errors.is_empty() {
             Ok(())
         } else {
-            Err(OperateError::AboveLimit(faults.join("; ")))
+            Err(OperateError::AboveLimit(errors.join("; ")))
         }
     }
 }
@@ -540,7 +540,7 @@ mod tests {
                 rows: rows(&mirror, Some(&forecast), |name| name == topic),
                 forecast: Some(&forecast),
             };
-            assert_eq!(losses.judge(&limits).is_ok(), within, "{topic}");
+            assert_eq!(losses.check_limits(&limits).is_ok(), within, "{topic}");
         }
     }
 
@@ -558,7 +558,7 @@ mod tests {
             (true, None, Some(59), false),
             (false, None, None, true),
             (false, Some(u64::MAX), None, false),
-            // Without an answer of the source, the lag is still known.
+            // Without a response of the source, the lag is still known.
             (false, None, Some(2), true),
             (false, None, Some(1), false),
         ] {
@@ -567,8 +567,8 @@ mod tests {
                 rows: rows(&mirror, forecast, |_| true),
                 forecast,
             };
-            let judged = losses.judge(&limits(max_loss, max_lag));
-            assert_eq!(judged.is_ok(), within, "{known} {max_loss:?} {max_lag:?}");
+            let checked = losses.check_limits(&limits(max_loss, max_lag));
+            assert_eq!(checked.is_ok(), within, "{known} {max_loss:?} {max_lag:?}");
         }
     }
 }

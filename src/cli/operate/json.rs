@@ -6,9 +6,9 @@ use std::collections::BTreeMap;
 use serde::Serialize;
 
 use super::list::Summary;
+use super::messages::refusal;
 use super::removals::is_known;
 use super::show::{Row, time, wanted};
-use super::words::refusal;
 use crate::cli::output::to_json;
 use crate::domain::records::verification::fraction;
 use crate::wire::mirror_rpc::{
@@ -216,6 +216,6 @@ fn removal(topic: &TopicRemoval, rescue: bool) -> RemovalJson<'_> {
         records_only_at_destination: known(topic.only_at_destination),
         rescue,
         partitions: cuts.collect(),
-        obstacles: topic.obstacles.iter().map(|words| &**words).collect(),
+        obstacles: topic.obstacles.iter().map(|message| &**message).collect(),
     }
 }

@@ -1,4 +1,4 @@
-//! Merges the answers of all processes: each process knows the offsets of the partitions that it owns. Must not print.
+//! Merges the responses of all processes: each process knows the offsets of the partitions that it owns. Must not print.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -15,18 +15,18 @@ use crate::wire::mirror_rpc::{
     DescribedMirrorPartition, DescribedMirrorTopic, MirrorMember,
 };
 
-/// The merged answers.
+/// The merged responses.
 #[derive(Debug, Default)]
 pub(super) struct Gathered {
     /// Mirrors, topics and partitions, sorted.
     pub(super) mirrors: Vec<DescribedMirror>,
-    /// Processes that did not answer.
-    pub(super) silent: Vec<Silent>,
+    /// Processes that did not respond.
+    pub(super) unresponsive: Vec<Unresponsive>,
 }
 
-/// A process that did not answer.
+/// A process that did not respond.
 #[derive(Debug)]
-pub(super) struct Silent {
+pub(super) struct Unresponsive {
     pub(super) member: MirrorMember,
     pub(super) why: String,
 }
@@ -34,10 +34,10 @@ pub(super) struct Silent {
 /// Time limit for the other processes: a hanging process must not delay the output.
 const MEMBER_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Asks the server for `mirror` (or all mirrors), and then every process that the server names.
+/// Describes `mirror` (or all mirrors) at the server, and then at every process that the server names.
 ///
 /// # Errors
-/// The server does not answer, or refuses.
+/// The server does not respond, or refuses.
 pub(super) async fn gather(
     args: &ServerArgs,
     mirror: Option<&str>,
@@ -59,25 +59,25 @@ pub(super) async fn gather(
     let mut pending: FuturesUnordered<_> = others
         .map(async |member| (member, describe(member).await))
         .collect();
-    let mut answers = vec![first.mirrors.clone()];
-    let mut silent = Vec::new();
-    while let Some((member, answer)) = pending.next().await {
-        match answer {
-            Ok(answer) => answers.push(answer.mirrors),
-            Err(error) => silent.push(Silent {
+    let mut responses = vec![first.mirrors.clone()];
+    let mut unresponsive = Vec::new();
+    while let Some((member, response)) = pending.next().await {
+        match response {
+            Ok(response) => responses.push(response.mirrors),
+            Err(error) => unresponsive.push(Unresponsive {
                 member: member.clone(),
                 why: error.first_line(),
             }),
         }
     }
-    silent.sort_by(|one, other| one.member.sidecar.cmp(&other.member.sidecar));
+    unresponsive.sort_by(|one, other| one.member.sidecar.cmp(&other.member.sidecar));
     Ok(Gathered {
-        mirrors: merge(answers),
-        silent,
+        mirrors: merge(responses),
+        unresponsive,
     })
 }
 
-/// True if `member` is the process that answered first.
+/// True if `member` is the process that responded first.
 fn is_first(
     member: &MirrorMember,
     first: &DescribeClusterMirrorsResponse,
@@ -108,10 +108,10 @@ type KnownTopic = (
     BTreeMap<i32, DescribedMirrorPartition>,
 );
 
-/// Merges answers: keeps the most complete partition, the latest topic, and the errors of every answer.
-pub(super) fn merge(answers: Vec<Vec<DescribedMirror>>) -> Vec<DescribedMirror> {
+/// Merges responses: keeps the most complete partition, the latest topic, and the errors of every response.
+pub(super) fn merge(responses: Vec<Vec<DescribedMirror>>) -> Vec<DescribedMirror> {
     let mut mirrors: BTreeMap<Arc<str>, Known> = BTreeMap::new();
-    for mut mirror in answers.into_iter().flatten() {
+    for mut mirror in responses.into_iter().flatten() {
         let described = std::mem::take(&mut mirror.topics);
         let (known, topics) = mirrors
             .entry(Arc::clone(&mirror.mirror_name))
@@ -129,7 +129,7 @@ pub(super) fn merge(answers: Vec<Vec<DescribedMirror>>) -> Vec<DescribedMirror> 
                 let index = partition.partition_index;
                 let better = partitions
                     .get(&index)
-                    .is_none_or(|known| says_more(&partition, known));
+                    .is_none_or(|known| is_more_complete(&partition, known));
                 if better {
                     partitions.insert(index, partition);
                 }
@@ -148,7 +148,7 @@ pub(super) fn merge(answers: Vec<Vec<DescribedMirror>>) -> Vec<DescribedMirror> 
 }
 
 fn merge_mirror(known: &mut DescribedMirror, other: DescribedMirror) {
-    // A process that does not know the mirror yet answers with an error.
+    // A process that does not know the mirror yet responds with an error.
     if !known.error_code.is_none() && other.error_code.is_none() {
         *known = other;
         return;
@@ -178,7 +178,7 @@ fn merge_mirror(known: &mut DescribedMirror, other: DescribedMirror) {
 }
 
 /// True if `one` is more complete than `other`: with offsets (from the owner), or with a later state.
-fn says_more(one: &DescribedMirrorPartition, other: &DescribedMirrorPartition) -> bool {
+fn is_more_complete(one: &DescribedMirrorPartition, other: &DescribedMirrorPartition) -> bool {
     let weight = |partition: &DescribedMirrorPartition| {
         (
             partition.source_offset >= 0 || partition.destination_offset >= 0,
@@ -267,7 +267,7 @@ mod tests {
     }
 
     #[test]
-    fn of_a_topic_what_was_written_last_counts() {
+    fn the_topic_with_the_higher_state_epoch_wins() {
         let topic = |state_epoch, desired_state| {
             let mut mirror = mirror("m", &[("a", &[(0, 5, 1)])]);
             for topic in &mut mirror.topics {
@@ -278,16 +278,16 @@ mod tests {
         };
         let unknown = topic(-1, -1);
         let (old, new) = (topic(3, 2), topic(4, 4));
-        for answers in [
+        for responses in [
             vec![vec![old.clone()], vec![new.clone()], vec![unknown.clone()]],
             vec![vec![unknown], vec![new.clone()], vec![old]],
         ] {
-            assert_eq!(merge(answers), std::slice::from_ref(&new));
+            assert_eq!(merge(responses), std::slice::from_ref(&new));
         }
     }
 
     #[test]
-    fn who_knows_a_mirror_is_right_and_a_dead_source_is_said_by_anybody() {
+    fn a_known_mirror_and_an_unreachable_source_win_the_merge() {
         let unknown = DescribedMirror {
             error_code: ErrorCode::UNKNOWN_CLUSTER_MIRROR,
             ..mirror("m", &[])
@@ -299,7 +299,7 @@ mod tests {
             ..mirror("m", &[])
         };
         let plain = mirror("m", &[]);
-        for answers in [
+        for responses in [
             vec![
                 vec![unknown.clone()],
                 vec![plain.clone()],
@@ -307,7 +307,7 @@ mod tests {
             ],
             vec![vec![dead.clone()], vec![plain], vec![unknown.clone()]],
         ] {
-            assert_eq!(merge(answers), std::slice::from_ref(&dead));
+            assert_eq!(merge(responses), std::slice::from_ref(&dead));
         }
         assert_eq!(merge(vec![vec![unknown.clone()]]), [unknown]);
     }

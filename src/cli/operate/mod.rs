@@ -7,12 +7,12 @@ mod forecast;
 mod json;
 mod list;
 mod members;
+mod messages;
 mod removals;
 mod server;
 mod show;
 mod stop;
 mod topics;
-mod words;
 
 use std::io::{self, IsTerminal};
 use std::time::Duration;
@@ -190,9 +190,9 @@ async fn description(args: &DescribeArgs) -> Result<String, OperateError> {
     let selection = Selection::new(&args.topics, args.topics.is_empty());
     let rows = show::rows(&gathered, args.failed, |topic| selection.means(topic));
     if args.json {
-        for silent in &gathered.silent {
+        for unresponsive in &gathered.unresponsive {
             // Standard output has only JSON.
-            write(host::stderr(), &show::unanswered(silent)).ok();
+            write(host::stderr(), &show::unresponsive_line(unresponsive)).ok();
         }
         return Ok(json::partitions(&rows));
     }

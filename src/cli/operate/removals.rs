@@ -1,4 +1,4 @@
-//! The records that `start`, `resume` or `recover` would remove at the destination: asks a process, and puts its answer in words. Must not
+//! The records that `start`, `resume` or `recover` would remove at the destination: requests a preview and formats it. Must not
 //! compare logs.
 
 use std::sync::Arc;
@@ -24,7 +24,7 @@ pub(super) struct Previewer {
     rescue: bool,
 }
 
-async fn ask(
+async fn send_query(
     server: &Server,
     query: RemovalQuery,
 ) -> Result<DescribeClusterMirrorsResponse, OperateError> {
@@ -51,11 +51,11 @@ impl Previewer {
             timeout_ms: i32::try_from(limit.as_millis()).unwrap_or(i32::MAX),
         };
         let mut server = Server::connect(args).await?;
-        let mut first = ask(&server, query.clone()).await?;
+        let mut first = send_query(&server, query.clone()).await?;
         let mut found = first.removals.pop();
         let others = first.members.iter();
         let mut others = others.filter(|member| first.answering.as_ref() != Some(&member.sidecar));
-        // A process answers only for the mirrors of its own configuration.
+        // A process previews only the mirrors of its own configuration.
         while found.is_none()
             && let Some(member) = others.next()
         {
@@ -64,7 +64,7 @@ impl Previewer {
                 ..args.clone()
             };
             if let Ok(other) = Server::connect(&args).await
-                && let Ok(mut response) = ask(&other, query.clone()).await
+                && let Ok(mut response) = send_query(&other, query.clone()).await
             {
                 (server, found) = (other, response.removals.pop());
             }
@@ -76,7 +76,7 @@ impl Previewer {
         }))
     }
 
-    /// The removals of these topics. If no topic of a request can be compared, the remaining topics are not asked for.
+    /// The removals of these topics. If no topic of a request can be compared, no further request is sent.
     pub(super) async fn removals(&self, topics: &[Arc<str>]) -> MirrorRemovals {
         let mut all = Vec::new();
         let mut failure: Option<Arc<str>> = None;
@@ -111,7 +111,7 @@ impl Previewer {
             topic_names: topics.to_vec(),
             ..self.query.clone()
         };
-        let response = ask(&self.server, query).await;
+        let response = send_query(&self.server, query).await;
         let mut response = response.map_err(|error| Arc::<str>::from(error.first_line()))?;
         let found = response.removals.pop().map(|found| found.topics);
         found.ok_or_else(|| "the process does not have the mirror any more".into())
@@ -124,7 +124,7 @@ pub(super) fn is_known(topic: &TopicRemoval) -> bool {
 }
 
 /// A paragraph for each topic; empty if nothing is removed.
-pub(super) fn in_words(removals: &MirrorRemovals, dry_run: bool) -> String {
+pub(super) fn removal_text(removals: &MirrorRemovals, dry_run: bool) -> String {
     let will = if dry_run { "would" } else { "will" };
     let records = |count: i64| format!("{count} record{}", if count == 1 { "" } else { "s" });
     let mut lines = Vec::new();
@@ -163,8 +163,9 @@ pub(super) fn in_words(removals: &MirrorRemovals, dry_run: bool) -> String {
         });
         let obstacles = topic.obstacles.iter();
         lines.extend(
-            obstacles
-                .map(|words| format!("  nothing is removed until this obstacle is gone: {words}")),
+            obstacles.map(|message| {
+                format!("  nothing is removed until this obstacle is gone: {message}")
+            }),
         );
     }
     lines.iter().flat_map(|line| [line, "\n"]).collect()
@@ -176,7 +177,7 @@ mod tests {
     use crate::wire::mirror_rpc::PartitionCut;
 
     #[test]
-    fn a_cut_a_deletion_and_a_failed_comparison_in_words() {
+    fn the_text_shows_truncations_deletions_and_failed_comparisons() {
         let topic = |name: &str, records, is_exact| TopicRemoval {
             topic_name: name.into(),
             reason: "the reason".into(),
@@ -212,6 +213,6 @@ c: truemirror would DELETE an unknown number of records if the destination topic
   the comparison has failed: the reason
   truemirror plan compares without a time limit
 ";
-        assert_eq!(in_words(&removals, true), wanted);
+        assert_eq!(removal_text(&removals, true), wanted);
     }
 }

@@ -1,4 +1,4 @@
-//! Calls one listener, and explains why it does not answer. Must not know the calls.
+//! Calls one listener, and explains why it does not respond. Must not know the calls.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -8,7 +8,7 @@ use clap::Args;
 use tokio::time::{Instant, sleep};
 use tokio_util::task::TaskTracker;
 
-use super::words::refusal;
+use super::messages::refusal;
 use crate::config::{ConfigErrors, Security};
 use crate::domain::error_chain::chain;
 use crate::kafka::connect::{Address, ConnectError};
@@ -77,7 +77,7 @@ pub enum OperateError {
         /// The missing call.
         source: RequestError,
     },
-    /// No answer.
+    /// No response.
     #[error("{server}: {}{}", chain(.source), if .source.outcome_unknown() { "\nThe command may have taken effect. Check with truemirror describe." } else { "" })]
     Request {
         /// The listener.
@@ -105,7 +105,7 @@ pub enum OperateError {
         /// The patterns of the command line.
         patterns: String,
     },
-    /// The file of --command-config has faults.
+    /// The file of --command-config has errors.
     #[error(transparent)]
     Config(#[from] ConfigErrors),
     /// `stop` without a terminal and without `--yes`.
@@ -126,7 +126,7 @@ pub enum OperateError {
 }
 
 impl OperateError {
-    /// True if a configuration has faults.
+    /// True if a configuration has errors.
     pub const fn is_bad_config(&self) -> bool {
         matches!(self, Self::Config(_))
     }
@@ -217,7 +217,7 @@ impl Server {
         Ok(response)
     }
 
-    /// The answer, also if it is an error. Retries until the time limit while the coordinator moves or loads.
+    /// The response, also if it is an error. Retries until the time limit while the coordinator moves or loads.
     pub(super) async fn call<R: Request>(&self, request: &R) -> Result<R::Response, OperateError>
     where
         R::Response: MirrorAnswer,
@@ -225,8 +225,8 @@ impl Server {
         let deadline = Instant::now() + self.timeout;
         loop {
             let left = deadline.saturating_duration_since(Instant::now());
-            let answer = self.connection.call(request, left).await;
-            let answer = answer.map_err(|source| {
+            let response = self.connection.call(request, left).await;
+            let response = response.map_err(|source| {
                 let server = self.address.clone();
                 match source {
                     RequestError::UnsupportedVersion(_) => OperateError::NotOurs { server, source },
@@ -238,9 +238,10 @@ impl Server {
                 ErrorCode::COORDINATOR_NOT_AVAILABLE,
                 ErrorCode::NOT_COORDINATOR,
             ];
-            if !not_ready.contains(&answer.error_code()) || Instant::now() + RETRY_PAUSE >= deadline
+            if !not_ready.contains(&response.error_code())
+                || Instant::now() + RETRY_PAUSE >= deadline
             {
-                return Ok(answer);
+                return Ok(response);
             }
             sleep(RETRY_PAUSE).await;
         }

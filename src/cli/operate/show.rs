@@ -1,12 +1,12 @@
-//! Mirrors and partitions as tables. Must not send requests or merge answers.
+//! Mirrors and partitions as tables. Must not send requests or merge responses.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
 use indicatif::HumanCount;
 
-use super::members::{Gathered, Silent};
-use super::words::{of_state, refusal};
+use super::members::{Gathered, Unresponsive};
+use super::messages::{of_state, refusal};
 use crate::cli::output::{counted, plain_table};
 use crate::domain::state_topic::state::PartitionState;
 use crate::domain::status::with_command;
@@ -84,7 +84,7 @@ pub(super) fn described(gathered: &Gathered, rows: &[Row<'_>]) -> String {
     } else {
         partitions(rows) + &held(rows)
     };
-    foot(&mut out, gathered);
+    append_errors(&mut out, gathered);
     out
 }
 
@@ -286,15 +286,15 @@ pub(super) fn failed(gathered: &Gathered, rows: &[Row<'_>]) -> String {
     let waiting = rows.iter().filter(|row| row.partition.retry_attempt == -1);
     let waiting = waiting.map(|row| (&row.mirror.mirror_name, &row.topic.topic_name));
     for (mirror, topic) in waiting.collect::<BTreeSet<_>>() {
-        let words = with_command("waits for truemirror recover", mirror, topic);
-        out.push_str(&format!("{topic}: {words}\n"));
+        let message = with_command("waits for truemirror recover", mirror, topic);
+        out.push_str(&format!("{topic}: {message}\n"));
     }
-    foot(&mut out, gathered);
+    append_errors(&mut out, gathered);
     out
 }
 
 /// Errors of whole mirrors and processes.
-fn foot(out: &mut String, gathered: &Gathered) {
+fn append_errors(out: &mut String, gathered: &Gathered) {
     for mirror in &gathered.mirrors {
         let name = &mirror.mirror_name;
         let message = mirror.error_message.as_deref();
@@ -318,16 +318,16 @@ fn foot(out: &mut String, gathered: &Gathered) {
             }
         }
     }
-    for silent in &gathered.silent {
-        out.push_str(&unanswered(silent));
+    for unresponsive in &gathered.unresponsive {
+        out.push_str(&unresponsive_line(unresponsive));
     }
 }
 
 /// One line, with its line feed, for a process that did not respond.
-pub(super) fn unanswered(silent: &Silent) -> String {
+pub(super) fn unresponsive_line(unresponsive: &Unresponsive) -> String {
     format!(
         "process {} did not answer, offsets of its partitions are missing: {}\n",
-        silent.member.sidecar, silent.why
+        unresponsive.member.sidecar, unresponsive.why
     )
 }
 
@@ -348,7 +348,7 @@ mod tests {
     }
 
     #[test]
-    fn reasons_are_in_words() {
+    fn each_state_shows_its_reason() {
         let base = DescribedMirrorPartition::default;
         for (partition, wanted) in [
             (
@@ -404,13 +404,13 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_known_is_no_zero() {
+    fn an_unknown_figure_is_not_shown_as_zero() {
         let known = |text: &str| Some(text.to_owned());
         assert_eq!((offset(-1), offset(1_000)), (None, known("1000")));
         assert_eq!((count(-1), count(1_000)), (None, known("1,000")));
         assert_eq!((seconds(-1), seconds(1_250)), (None, known("1.2")));
         let (mut mirror, topic) = named("m", "t");
-        for (source_reachable, lags, words) in [
+        for (source_reachable, lags, message) in [
             (
                 true,
                 &[("MIRRORING", 0), ("MIRRORING", 0)][..],
@@ -442,7 +442,7 @@ mod tests {
                 topic: &topic,
                 partition,
             });
-            assert_eq!(lag(&rows.collect::<Vec<_>>()), words);
+            assert_eq!(lag(&rows.collect::<Vec<_>>()), message);
         }
         assert_eq!(wanted(-1), None);
         assert_eq!(wanted(2), Some("MIRRORING"));

@@ -66,7 +66,7 @@ impl TopicCommand<'_> {
             Ok(forecast) => {
                 let losses = forecast.losses(&self.selection);
                 write(host::stdout(), &losses.text())?;
-                losses.judge(limits)
+                losses.check_limits(limits)
             }
             Err(reason) => {
                 // The exit code has the result if standard error is closed.

@@ -35,7 +35,7 @@ pub(super) struct Resolved {
 pub(super) fn resolve(
     selection: &Selection,
     mirror: Option<&DescribedMirror>,
-    useful: impl Fn(&DescribedMirrorTopic) -> bool,
+    applies: impl Fn(&DescribedMirrorTopic) -> bool,
 ) -> Resolved {
     let mut resolved = Resolved {
         topics: selection.names.clone(),
@@ -47,7 +47,7 @@ pub(super) fn resolve(
         if !selection.patterns.matches(name) {
             continue;
         }
-        if useful(topic) {
+        if applies(topic) {
             resolved.topics.push(Arc::clone(name));
         } else if !selection.names.contains(name) {
             resolved.left_out.push(Arc::clone(name));
@@ -67,7 +67,7 @@ mod tests {
     }
 
     #[test]
-    fn of_matching_topics_the_useless_are_left_out_and_named_ones_never() {
+    fn unaffected_topics_are_left_out_unless_they_are_named() {
         let topic = |name: &str, desired_state| DescribedMirrorTopic {
             topic_name: name.into(),
             desired_state,

@@ -27,7 +27,7 @@ pub(super) async fn rows(pair: &Pair<'_>) -> Vec<Row> {
         }
         (Ok(None), _) => note(Action::Leave, "the source has no authorizer"),
         (_, Ok(None)) => note(Action::Leave, "the destination has no authorizer"),
-        (Err(obstacle), _) => note(Action::Unknown, &format!("the source: {obstacle}")),
-        (_, Err(obstacle)) => note(Action::Unknown, &format!("the destination: {obstacle}")),
+        (Err(error), _) => note(Action::Unknown, &format!("the source: {error}")),
+        (_, Err(error)) => note(Action::Unknown, &format!("the destination: {error}")),
     }
 }

@@ -101,17 +101,17 @@ pub(in crate::cli) async fn plan(pair: &Pair<'_>, topics: &MirrorTopics) -> Exis
                 .unwrap_or_default()
                 .restored_configs,
         };
-        let row = |action, words: String| pair.row(WHAT, &**name, action).remark(words);
+        let row = |action, message: String| pair.row(WHAT, &**name, action).remark(message);
         match Box::pin(subject.preview(takeover.as_ref())).await {
-            Ok(Preview::Continues(words)) => {
-                rows.push(row(Action::Continue, words));
+            Ok(Preview::Continues(message)) => {
+                rows.push(row(Action::Continue, message));
                 restarts.continued.push(Arc::clone(name));
             }
-            Ok(Preview::Fails(words)) => rows.push(row(Action::Refused, words)),
+            Ok(Preview::Fails(message)) => rows.push(row(Action::Refused, message)),
             Ok(Preview::Removes(removal)) => {
                 rows.extend(removal_rows(pair, name, &removal, &mut restarts))
             }
-            Err(Unknown(words)) => rows.push(row(Action::Unknown, words)),
+            Err(Unknown(message)) => rows.push(row(Action::Unknown, message)),
         }
     }
     Existing { rows, restarts }
@@ -130,7 +130,7 @@ fn removal_rows(
         amount,
         obstacles,
     } = removal;
-    let row = |action, words: String| pair.row(WHAT, name, action).remark(words);
+    let row = |action, message: String| pair.row(WHAT, name, action).remark(message);
     let at_most = if amount.is_exact { "" } else { "at most " };
     let records = format!("{at_most}{} records", amount.records);
     let own = amount.only_at_destination;
@@ -144,19 +144,19 @@ fn removal_rows(
         ),
     };
     if !obstacles.is_empty() {
-        let obstacles: Vec<String> = obstacles.iter().map(|one| pair.in_words(one)).collect();
+        let obstacles: Vec<String> = obstacles.iter().map(|one| pair.explain(one)).collect();
         let obstacles = obstacles.join("; ");
-        let words = format!(
+        let message = format!(
             "{reason}; {own}; run removes none of {records} until this obstacle is gone: {obstacles}"
         );
-        return vec![row(Action::Refused, words)];
+        return vec![row(Action::Refused, message)];
     }
     if cuts.is_empty() {
-        let words = format!(
+        let message = format!(
             "{reason}; run deletes the topic with all its partitions and {records} (on_divergence = \"recreate\"); {own}"
         );
         restarts.deleted.insert(name.into());
-        return vec![row(Action::Recreate, words)];
+        return vec![row(Action::Recreate, message)];
     }
     let ends = cuts.iter().map(|(partition, cut)| (*partition, cut.from));
     restarts.truncated.insert(name.into(), ends.collect());
@@ -165,13 +165,13 @@ fn removal_rows(
             true => "compaction has made the whole partition differ from the source",
             false => "the source does not have them",
         };
-        let words = format!(
+        let message = format!(
             "partition {partition}: run removes {} records from offset {} to {}, because {cause} (on_divergence = \"truncate\"); {own}",
             cut.records,
             cut.from,
             cut.end.saturating_sub(1)
         );
-        row(Action::Truncate, words).from(cut.end.to_string()).to(cut.from.to_string())
+        row(Action::Truncate, message).from(cut.end.to_string()).to(cut.from.to_string())
     });
     rows.collect()
 }

@@ -22,8 +22,8 @@ use clap::Args;
 pub use self::rows::{Action, Plan, Row};
 use super::ConfigArgs;
 use super::mirrors::{Endpoint, UnknownMirror, selected};
-use super::survey::topics::look;
-use super::survey::{self, Pair, reach};
+use super::survey::topics::plan_topics;
+use super::survey::{self, Pair, connect};
 use crate::config::Config;
 use crate::coordinator::ReadModel;
 use crate::domain::topics::desired::another_source;
@@ -62,25 +62,25 @@ pub async fn plan(config: &Config, mirror: Option<&str>) -> Result<Plan, Unknown
     // If two mirrors begin with the same topic, the first name gets it.
     mirrors.sort_by(|one, other| one.name.cmp(&other.name));
     let mut plan = Plan::default();
-    let destination = match reach(Endpoint::destination(config)).await {
+    let destination = match connect(Endpoint::destination(config)).await {
         Ok(destination) => destination,
-        Err(obstacle) => {
+        Err(error) => {
             let row = Row::new("all", "destination", "", Action::Unknown);
-            plan.rows.push(row.remark(obstacle.found));
+            plan.rows.push(row.remark(error.found));
             return Ok(plan);
         }
     };
     plan.rows
         .extend(state::rows(&config.state, &destination).await);
     let states = survey::state::read(&config.state, &destination).await;
-    let states = states.unwrap_or_else(|obstacle| {
+    let states = states.unwrap_or_else(|error| {
         plan.rows
-            .push(state::row(&config.state, Action::Unknown, &obstacle));
+            .push(state::row(&config.state, Action::Unknown, &error));
         ReadModel::default()
     });
     let mut taken = BTreeMap::new();
     for mirror in mirrors {
-        match reach(Endpoint::source(config, mirror)).await {
+        match connect(Endpoint::source(config, mirror)).await {
             Ok(source) => {
                 let pair = Pair {
                     config,
@@ -92,9 +92,9 @@ pub async fn plan(config: &Config, mirror: Option<&str>) -> Result<Plan, Unknown
                 plan.rows.extend(mirror_rows(&pair, &mut taken).await);
                 source.cluster.close().await;
             }
-            Err(obstacle) => {
+            Err(error) => {
                 let row = Row::new(&mirror.name, "source", "", Action::Unknown);
-                plan.rows.push(row.remark(obstacle.found));
+                plan.rows.push(row.remark(error.found));
             }
         }
     }
@@ -107,7 +107,7 @@ async fn mirror_rows(pair: &Pair<'_>, taken: &mut BTreeMap<Arc<str>, Arc<str>>) 
     if let Some(refused) = identity(pair) {
         return vec![refused];
     }
-    let topics = look(pair, taken).await;
+    let topics = plan_topics(pair, taken).await;
     let mut rows = topics::rows(pair, &topics);
     rows.extend(unselected::rows(pair));
     let existing = existing::plan(pair, &topics).await;
@@ -115,7 +115,7 @@ async fn mirror_rows(pair: &Pair<'_>, taken: &mut BTreeMap<Arc<str>, Arc<str>>) 
     rows.extend(read_only::rows(pair, &topics).await);
     rows.extend(groups::rows(pair, &topics, existing.restarts).await);
     // If all topics are stopped, the mirror has failed over.
-    if topics::any_goes_on(&topics) {
+    if topics::any_is_active(&topics) {
         rows.extend(acls::rows(pair).await);
         if pair.mirror.quotas.sync {
             rows.extend(quotas::rows(pair).await);
@@ -128,9 +128,9 @@ async fn mirror_rows(pair: &Pair<'_>, taken: &mut BTreeMap<Arc<str>, Arc<str>>) 
 /// A row if the source is the wrong cluster: the mirror does nothing then.
 pub(super) fn identity(pair: &Pair<'_>) -> Option<Row> {
     let found = pair.source.metadata.cluster_id.as_ref()?;
-    let refused = |words: String| {
+    let refused = |message: String| {
         let row = pair.row("source", found.to_string(), Action::Refused);
-        Some(row.remark(words))
+        Some(row.remark(message))
     };
     if pair.destination.metadata.cluster_id.as_ref() == Some(found) {
         return refused(

@@ -24,8 +24,8 @@ pub(super) async fn rows(pair: &Pair<'_>) -> Vec<Row> {
             Action::Refused,
             "the destination is older than Kafka 2.6, truemirror cannot set quotas there: set mirror.quotas.sync = false",
         ),
-        (Err(obstacle), _) => note(Action::Unknown, &format!("the source: {obstacle}")),
-        (_, Err(obstacle)) => note(Action::Unknown, &format!("the destination: {obstacle}")),
+        (Err(error), _) => note(Action::Unknown, &format!("the source: {error}")),
+        (_, Err(error)) => note(Action::Unknown, &format!("the destination: {error}")),
     }
 }
 

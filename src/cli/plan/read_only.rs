@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use super::rows::{Action, Row};
 use crate::cli::survey::topics::MirrorTopics;
-use crate::cli::survey::{Obstacle, Pair};
+use crate::cli::survey::{Pair, SurveyError};
 use crate::cli::tools::Tools;
 use crate::domain::access::acls::AclRule;
 use crate::domain::state_topic::values::TopicValue;
@@ -30,10 +30,10 @@ pub(super) async fn rows(pair: &Pair<'_>, topics: &MirrorTopics) -> Vec<Row> {
     let there = match pair.destination.acls().await {
         Ok(Some(there)) => there,
         Ok(None) => {
-            let words = "the destination has no authorizer: truemirror cannot deny Write";
-            return note(Action::Refused, words);
+            let message = "the destination has no authorizer: truemirror cannot deny Write";
+            return note(Action::Refused, message);
         }
-        Err(obstacle) => return note(Action::Unknown, &format!("the destination: {obstacle}")),
+        Err(error) => return note(Action::Unknown, &format!("the destination: {error}")),
     };
     let (mirror, tools) = (pair.mirror.name.as_str(), &pair.destination.tools);
     let mut rows: Vec<Row> = ours
@@ -47,28 +47,25 @@ pub(super) async fn rows(pair: &Pair<'_>, topics: &MirrorTopics) -> Vec<Row> {
     if mirrored.peek().is_none() {
         return rows;
     }
-    match ordinary(pair).await {
+    match proof_of_no_super_user(pair).await {
         Ok(None) => {
             rows.extend(mirrored.map(|(name, _)| new_row(mirror, name, &there, tools)));
         }
-        Ok(Some(words)) => {
-            let words = format!(
-                "truemirror's principal is not a super user of the destination ({words}): truemirror does not deny Write"
+        Ok(Some(message)) => {
+            let message = format!(
+                "truemirror's principal is not a super user of the destination ({message}): truemirror does not deny Write"
             );
-            rows.extend(note(Action::Refused, &words));
+            rows.extend(note(Action::Refused, &message));
         }
-        Err(obstacle) => {
-            rows.extend(note(
-                Action::Unknown,
-                &format!("the destination: {obstacle}"),
-            ));
+        Err(error) => {
+            rows.extend(note(Action::Unknown, &format!("the destination: {error}")));
         }
     }
     rows
 }
 
 /// The proof that our principal is not a super user, as far as it is visible without a test ACL.
-async fn ordinary(pair: &Pair<'_>) -> Result<Option<String>, Obstacle> {
+async fn proof_of_no_super_user(pair: &Pair<'_>) -> Result<Option<String>, SurveyError> {
     let destination = pair.destination;
     let group = probe_group(rand::random());
     let seen = no_super_user(&destination.any().await?, &group, destination.timeout).await;
@@ -85,7 +82,7 @@ fn row_of_ours(
 ) -> Row {
     let rule = rule(topic);
     let is_there = there.contains(&rule);
-    let (action, words) = match wish {
+    let (action, message) = match wish {
         Wish::Keep | Wish::Deny if is_there => (
             Action::Leave,
             "created by truemirror, which removes it when you stop the topic",
@@ -102,16 +99,16 @@ fn row_of_ours(
     };
     let by_hand = tools.allow_writes(topic);
     Row::new(mirror, WHAT, rule.to_string(), action)
-        .remark(format!("{words}; to remove it yourself: {by_hand}"))
+        .remark(format!("{message}; to remove it yourself: {by_hand}"))
 }
 
 /// A topic without a recorded ACL.
 fn new_row(mirror: &str, topic: &Arc<str>, there: &BTreeSet<AclRule>, tools: &Tools) -> Row {
     let rule = rule(topic);
     if there.contains(&rule) {
-        let words =
+        let message =
             "another program created it; truemirror does not remove it when you stop the topic";
-        return Row::new(mirror, WHAT, rule.to_string(), Action::Leave).remark(words);
+        return Row::new(mirror, WHAT, rule.to_string(), Action::Leave).remark(message);
     }
     let mut others = there.iter().filter(|rule| topic_of(rule).is_none());
     let alone = if others.any(|other| other.is_about_topic(topic)) {
@@ -140,7 +137,7 @@ mod tests {
     }
 
     #[test]
-    fn a_new_rule_is_shown_with_the_command_that_removes_it_and_who_else_is_hit() {
+    fn a_new_acl_shows_its_removal_command_and_a_lockout_warning() {
         let topic: Arc<str> = "t".into();
         for (there, shut_out) in [(vec![], true), (vec![allow_read("t")], false)] {
             let row = new_row("m", &topic, &there.into_iter().collect(), &tools());

@@ -33,7 +33,7 @@ pub enum Action {
     Leave,
     /// The operator must do it.
     ByHand,
-    /// The plan cannot tell.
+    /// The action is unknown.
     Unknown,
     /// `run` would refuse it.
     Refused,
@@ -137,8 +137,8 @@ impl Row {
         self
     }
 
-    pub(super) fn remark(mut self, words: impl Into<String>) -> Self {
-        self.remark = words.into();
+    pub(super) fn remark(mut self, message: impl Into<String>) -> Self {
+        self.remark = message.into();
         self
     }
 }
@@ -171,7 +171,7 @@ impl Plan {
         self.rows.iter().filter(bad).count()
     }
 
-    /// True if a cluster did not answer, or `run` would refuse a change.
+    /// True if a cluster did not respond, or `run` would refuse a change.
     pub fn failed(&self) -> bool {
         self.refused() > 0
     }

@@ -2,23 +2,23 @@
 
 use super::rows::{Action, Row};
 use super::topics::created;
-use crate::cli::survey::state::{creation, faults};
-use crate::cli::survey::{Obstacle, Reached};
+use crate::cli::survey::state::{creation, errors};
+use crate::cli::survey::{Connected, SurveyError};
 use crate::config;
 
 const ALL: &str = "all";
 const WHAT: &str = "state topic";
 
-pub(super) fn row(state: &config::State, action: Action, obstacle: &Obstacle) -> Row {
-    Row::new(ALL, WHAT, &*state.topic, action).remark(obstacle.to_string())
+pub(super) fn row(state: &config::State, action: Action, error: &SurveyError) -> Row {
+    Row::new(ALL, WHAT, &*state.topic, action).remark(error.to_string())
 }
 
-/// The rows of a new topic, or the faults of an existing one.
-pub(super) async fn rows(state: &config::State, destination: &Reached) -> Vec<Row> {
-    let refused = |obstacle| row(state, Action::Refused, &obstacle);
+/// The rows of a new topic, or the errors of an existing one.
+pub(super) async fn rows(state: &config::State, destination: &Connected) -> Vec<Row> {
+    let refused = |error| row(state, Action::Refused, &error);
     if let Some(topic) = destination.metadata.topics.get(&*state.topic) {
-        let (faults, _) = faults(state, topic.partitions.len(), destination).await;
-        return faults.into_iter().map(refused).collect();
+        let (errors, _) = errors(state, topic.partitions.len(), destination).await;
+        return errors.into_iter().map(refused).collect();
     }
     match creation(state, destination).await {
         Ok(new) => {
@@ -30,6 +30,6 @@ pub(super) async fn rows(state: &config::State, destination: &Reached) -> Vec<Ro
             }
             rows
         }
-        Err(obstacle) => vec![refused(obstacle)],
+        Err(error) => vec![refused(error)],
     }
 }

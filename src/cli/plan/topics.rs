@@ -13,7 +13,7 @@ use crate::domain::topics::desired::{
 };
 
 /// True if any topic is not stopped.
-pub(super) fn any_goes_on(topics: &MirrorTopics) -> bool {
+pub(super) fn any_is_active(topics: &MirrorTopics) -> bool {
     let stopped = |topic: &Topic| matches!(topic.plan, TopicPlan::Leave(DesiredState::Stopped));
     topics.values().any(|topic| !stopped(topic))
 }
@@ -22,8 +22,8 @@ pub(super) fn any_goes_on(topics: &MirrorTopics) -> bool {
 pub(super) fn rows(pair: &Pair<'_>, topics: &MirrorTopics) -> Vec<Row> {
     let mirror = pair.mirror.name.as_str();
     if topics.is_empty() {
-        let words = "no topic of the source matches mirror.topics.include";
-        return vec![pair.row("topic", "", Action::Leave).remark(words)];
+        let message = "no topic of the source matches mirror.topics.include";
+        return vec![pair.row("topic", "", Action::Leave).remark(message)];
     }
     let exclude = |key: &str| pair.mirror.topics.config_exclude.matches(key);
     let topics = topics.iter();
@@ -38,20 +38,22 @@ fn topic_rows(
     topic: &Topic,
     config_exclude: &dyn Fn(&str) -> bool,
 ) -> Vec<Row> {
-    let said = |action, words: &dyn ToString| {
-        vec![Row::new(mirror, "topic", name, action).remark(words.to_string())]
+    let single_row = |action, message: &dyn ToString| {
+        vec![Row::new(mirror, "topic", name, action).remark(message.to_string())]
     };
     match &topic.plan {
-        TopicPlan::Taken(words) | TopicPlan::Unfit(words) => said(Action::Refused, words),
-        TopicPlan::Uncreatable(obstacle) => said(Action::Refused, obstacle),
-        TopicPlan::Unknown(obstacle) => said(Action::Unknown, obstacle),
+        TopicPlan::Taken(message) | TopicPlan::Unfit(message) => {
+            single_row(Action::Refused, message)
+        }
+        TopicPlan::Uncreatable(error) => single_row(Action::Refused, error),
+        TopicPlan::Unknown(error) => single_row(Action::Unknown, error),
         TopicPlan::Leave(desired) => {
             let command = match desired {
                 DesiredState::Paused => "resume",
                 DesiredState::Mirroring | DesiredState::Stopped => "start",
             };
-            let words = format!("{desired}, until truemirror {command}");
-            said(Action::Leave, &words)
+            let message = format!("{desired}, until truemirror {command}");
+            single_row(Action::Leave, &message)
         }
         TopicPlan::Create {
             source,
@@ -245,7 +247,7 @@ mod tests {
     }
 
     #[test]
-    fn a_topic_that_is_there_shows_only_what_is_still_different() {
+    fn an_existing_topic_shows_only_its_differences() {
         let held = values(&[
             ("cleanup.policy", "delete"),
             ("compression.type", "producer"),

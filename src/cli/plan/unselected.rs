@@ -12,7 +12,7 @@ pub(in crate::cli) fn rows(pair: &Pair<'_>) -> Vec<Row> {
     topics.retain(|name, topic| {
         topic.desired != DesiredState::Stopped && !wanted.filter.matches(name)
     });
-    let (action, words) = match wanted.on_unselected {
+    let (action, message) = match wanted.on_unselected {
         OnUnselected::Stop => (
             Action::Stop,
             "a running process that reloads this file stops the topic for good, as truemirror stop does; to prevent that, set \
@@ -24,8 +24,8 @@ pub(in crate::cli) fn rows(pair: &Pair<'_>) -> Vec<Row> {
         ),
     };
     let row = |name: &str| {
-        let words = format!("mirror.topics does not select this mirrored topic: {words}");
-        pair.row("topic", name, action).remark(words)
+        let message = format!("mirror.topics does not select this mirrored topic: {message}");
+        pair.row("topic", name, action).remark(message)
     };
     topics.keys().map(|name| row(name)).collect()
 }

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::rows::{Action, Row};
-use crate::cli::survey::{Obstacle, Pair, Reached};
+use crate::cli::survey::{Connected, Pair, SurveyError};
 use crate::cli::tools::Tools;
 use crate::kafka::admin::AdminError;
 use crate::kafka::connection::RequestError;
@@ -18,29 +18,29 @@ type Users = BTreeMap<Arc<str>, Vec<&'static str>>;
 
 /// One row for each missing user, or a row with the reason why they are unknown.
 pub(super) async fn rows(pair: &Pair<'_>) -> Vec<Row> {
-    let (source, destination) = tokio::join!(ask(pair.source), ask(pair.destination));
-    let unknown = |side: &str, obstacle: &Obstacle| {
-        let words = format!("not compared: the {side}: {obstacle}");
-        vec![pair.note(WHAT, Action::Leave, words)]
+    let (source, destination) = tokio::join!(read_users(pair.source), read_users(pair.destination));
+    let unknown = |side: &str, error: &SurveyError| {
+        let message = format!("not compared: the {side}: {error}");
+        vec![pair.note(WHAT, Action::Leave, message)]
     };
     match (source, destination) {
         (Ok(source), Ok(destination)) => {
             let tools = &pair.destination.tools;
             missing_users(&pair.mirror.name, &source, &destination, tools)
         }
-        (Err(obstacle), _) => unknown("source", &obstacle),
-        (_, Err(obstacle)) => unknown("destination", &obstacle),
+        (Err(error), _) => unknown("source", &error),
+        (_, Err(error)) => unknown("destination", &error),
     }
 }
 
-async fn ask(reached: &Reached) -> Result<Users, Obstacle> {
-    let users = describe_scram_users(&reached.any().await?, reached.timeout).await;
+async fn read_users(connected: &Connected) -> Result<Users, SurveyError> {
+    let users = describe_scram_users(&connected.any().await?, connected.timeout).await;
     users.map_err(|error| match error {
-        AdminError::Request(RequestError::UnsupportedVersion(_)) => Obstacle::new(
+        AdminError::Request(RequestError::UnsupportedVersion(_)) => SurveyError::new(
             "it is older than Kafka 2.7 and does not show SCRAM users",
             "",
         ),
-        error => reached.refused(&error, "Describe"),
+        error => connected.refused(&error, "Describe"),
     })
 }
 
@@ -74,7 +74,7 @@ mod tests {
     use crate::domain::address::Address;
 
     #[test]
-    fn whoever_lacks_a_mechanism_is_named_with_the_command_that_makes_it() {
+    fn a_missing_credential_shows_the_command_that_creates_it() {
         let users = |all: &[(&str, &[&'static str])]| -> Users {
             let all = all.iter();
             all.map(|(user, mechanisms)| ((*user).into(), mechanisms.to_vec()))

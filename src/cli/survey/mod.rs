@@ -33,13 +33,13 @@ const POLICY: &str =
 
 /// Why something is unknown or refused.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Obstacle {
+pub(super) struct SurveyError {
     pub(super) found: String,
     /// The remedy; can be empty.
     pub(super) remedy: String,
 }
 
-impl Obstacle {
+impl SurveyError {
     pub(super) fn new(found: impl Into<String>, remedy: impl Into<String>) -> Self {
         Self {
             found: found.into(),
@@ -48,7 +48,7 @@ impl Obstacle {
     }
 }
 
-impl fmt::Display for Obstacle {
+impl fmt::Display for SurveyError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.found)?;
         match &*self.remedy {
@@ -59,48 +59,48 @@ impl fmt::Display for Obstacle {
 }
 
 /// A reachable cluster.
-pub(super) struct Reached {
+pub(super) struct Connected {
     pub(super) cluster: Cluster,
     pub(super) metadata: Arc<Metadata>,
-    /// The reachable brokers, the controller first: only the controller answers some calls.
+    /// The reachable brokers, the controller first: only the controller handles some calls.
     pub(super) brokers: Vec<(BrokerId, Connection)>,
     /// The other brokers.
     pub(super) silent: Vec<(BrokerId, ConnectError)>,
     /// For printed commands.
     pub(super) tools: Tools,
-    /// Time limit for each answer.
+    /// Time limit for each response.
     pub(super) timeout: Duration,
 }
 
 /// Reads the metadata of all topics and connects to every broker.
-pub(super) async fn reach(endpoint: Endpoint<'_>) -> Result<Reached, Obstacle> {
+pub(super) async fn connect(endpoint: Endpoint<'_>) -> Result<Connected, SurveyError> {
     let cluster = Cluster::new(ClusterOptions {
         request_timeout: endpoint.connection.connect_timeout,
         ..endpoint.options()
     });
     let cluster = cluster.map_err(|error| {
         let remedy = "correct bootstrap_servers: each entry is host:port";
-        Obstacle::new(error.to_string(), remedy)
+        SurveyError::new(error.to_string(), remedy)
     })?;
     let metadata = match cluster.refresh(Topics::All).await {
         Ok(metadata) => metadata,
         Err(error) => {
             cluster.close().await;
             let found = chain(&error).to_string();
-            return Err(Obstacle::new(found, "look at the broker's log"));
+            return Err(SurveyError::new(found, "look at the broker's log"));
         }
     };
     let ids = metadata.brokers.keys();
-    let answers = join_all(ids.clone().map(|id| cluster.broker(*id, Lane::Control))).await;
+    let responses = join_all(ids.clone().map(|id| cluster.broker(*id, Lane::Control))).await;
     let (mut brokers, mut silent) = (Vec::new(), Vec::new());
-    for (id, answer) in ids.zip(answers) {
-        match answer {
+    for (id, response) in ids.zip(responses) {
+        match response {
             Ok(connection) => brokers.push((*id, connection)),
             Err(error) => silent.push((*id, error)),
         }
     }
     brokers.sort_by_key(|(id, _)| metadata.controller != Some(*id));
-    Ok(Reached {
+    Ok(Connected {
         cluster,
         metadata,
         brokers,
@@ -110,7 +110,7 @@ pub(super) async fn reach(endpoint: Endpoint<'_>) -> Result<Reached, Obstacle> {
     })
 }
 
-impl Reached {
+impl Connected {
     /// Sends a request to all reachable brokers at once.
     pub(super) async fn on_each_broker<'r, T: Send, F: Future<Output = T> + Send>(
         &'r self,
@@ -125,36 +125,36 @@ impl Reached {
             .collect()
     }
 
-    pub(super) async fn any(&self) -> Result<Connection, Obstacle> {
+    pub(super) async fn any(&self) -> Result<Connection, SurveyError> {
         let connection = self.cluster.any(Lane::Control).await;
-        connection.map_err(|error| Obstacle::new(chain(&error).to_string(), ""))
+        connection.map_err(|error| SurveyError::new(chain(&error).to_string(), ""))
     }
 
-    pub(super) async fn controller(&self) -> Result<Connection, Obstacle> {
+    pub(super) async fn controller(&self) -> Result<Connection, SurveyError> {
         let connection = self.cluster.controller().await;
-        connection.map_err(|error| Obstacle::new(chain(&error).to_string(), ""))
+        connection.map_err(|error| SurveyError::new(chain(&error).to_string(), ""))
     }
 
     /// An error of the cluster, with the command that grants `operation` on it if this right is missing.
-    pub(super) fn refused(&self, error: &AdminError, operation: &str) -> Obstacle {
+    pub(super) fn refused(&self, error: &AdminError, operation: &str) -> SurveyError {
         let remedy = match error.code() {
             Some(ErrorCode::CLUSTER_AUTHORIZATION_FAILED) => {
                 self.tools.grant(&[operation], &["--cluster"])
             }
             _ => String::new(),
         };
-        Obstacle::new(chain(error).to_string(), remedy)
+        SurveyError::new(chain(error).to_string(), remedy)
     }
 
     /// Our rights on the cluster, a bit for each operation. Without an authorizer all bits are set.
-    pub(super) async fn rights(&self) -> Result<i32, Obstacle> {
+    pub(super) async fn rights(&self) -> Result<i32, SurveyError> {
         let cluster = describe_cluster(&self.any().await?, self.timeout).await;
         let cluster = cluster.map_err(|error| self.refused(&error, "Describe"))?;
         Ok(cluster.cluster_authorized_operations)
     }
 
     /// The ACLs; `None` if the cluster has no authorizer.
-    pub(super) async fn acls(&self) -> Result<Option<BTreeSet<AclRule>>, Obstacle> {
+    pub(super) async fn acls(&self) -> Result<Option<BTreeSet<AclRule>>, SurveyError> {
         match describe_acls(&self.any().await?, self.timeout).await {
             Ok(rules) => Ok(Some(rules)),
             Err(error) if error.code() == Some(ErrorCode::SECURITY_DISABLED) => Ok(None),
@@ -167,7 +167,7 @@ impl Reached {
     }
 
     /// The client quotas; `None` if the cluster is older than Kafka 2.6 and does not show them.
-    pub(super) async fn quotas(&self) -> Result<Option<Quotas>, Obstacle> {
+    pub(super) async fn quotas(&self) -> Result<Option<Quotas>, SurveyError> {
         match describe_quotas(&self.any().await?, self.timeout).await {
             Ok(quotas) => Ok(Some(quotas)),
             Err(AdminError::Request(RequestError::UnsupportedVersion(_))) => Ok(None),
@@ -180,16 +180,16 @@ impl Reached {
 pub(super) struct Pair<'p> {
     pub(super) config: &'p Config,
     pub(super) mirror: &'p Mirror,
-    pub(super) source: &'p Reached,
-    pub(super) destination: &'p Reached,
+    pub(super) source: &'p Connected,
+    pub(super) destination: &'p Connected,
     /// The content of the state topic; empty if the topic does not exist.
     pub(super) states: &'p ReadModel,
 }
 
 impl Pair<'_> {
     /// An obstacle to a deletion or a cut, with the command that removes it.
-    pub(super) fn in_words(&self, obstacle: &removal::Obstacle) -> String {
-        obstacle.in_words(|side, operations, resources| match side {
+    pub(super) fn explain(&self, error: &removal::Obstacle) -> String {
+        error.in_words(|side, operations, resources| match side {
             Side::Source => self.source.tools.grant(operations, resources),
             Side::Destination => self.destination.tools.grant(operations, resources),
         })

@@ -1,4 +1,4 @@
-//! The state topic: its content, its faults, or the answer to its creation. Must not create it: a creation is only validated.
+//! The state topic: its content, its errors, or the response to its creation. Must not create it: a creation is only validated.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -6,7 +6,7 @@ use std::time::Duration;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
-use super::{Obstacle, Reached};
+use super::{Connected, SurveyError};
 use crate::config;
 use crate::coordinator::{ReadModel, read_elsewhere};
 use crate::domain::error_chain::chain;
@@ -16,20 +16,20 @@ use crate::kafka::cluster::{Cluster, Metadata};
 use crate::wire::error_code::ErrorCode;
 
 /// Time limit for reading the state topic.
-const PATIENCE: Duration = Duration::from_secs(15);
+const TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Reads the topic. Without its content the caller cannot see paused and stopped topics.
 pub(in crate::cli) async fn read(
     state: &config::State,
-    destination: &Reached,
-) -> Result<ReadModel, Obstacle> {
+    destination: &Connected,
+) -> Result<ReadModel, SurveyError> {
     let (cluster, timeout) = (&destination.cluster, destination.timeout);
     if let Some(model) = content(state, cluster, &destination.metadata, timeout).await {
         return Ok(model);
     }
     let name = state.topic.as_str();
     let rights = ["Read", "Describe"];
-    Err(Obstacle::new(
+    Err(SurveyError::new(
         "cannot read the topic, so paused and stopped topics look like new topics",
         format!(
             "if a right is missing: {}",
@@ -62,22 +62,22 @@ pub(in crate::cli) async fn content(
     tokio::select! {
         () = loaded => {}
         () = reading => {}
-        () = sleep(timeout.min(PATIENCE)) => {}
+        () = sleep(timeout.min(TIMEOUT)) => {}
     }
     model.is_loaded().then_some(model)
 }
 
-/// The faults of an existing topic with so many partitions, and its configs. Without the right to read configs there are none, as for
+/// The errors of an existing topic with so many partitions, and its configs. Without the right to read configs there are none, as for
 /// `run`.
-pub(in crate::cli) async fn faults(
+pub(in crate::cli) async fn errors(
     state: &config::State,
     partitions: usize,
-    destination: &Reached,
-) -> (Vec<Obstacle>, Configs) {
+    destination: &Connected,
+) -> (Vec<SurveyError>, Configs) {
     let name: Arc<str> = state.topic.as_str().into();
-    let mut faults = Vec::new();
+    let mut errors = Vec::new();
     if i32::try_from(partitions) != Ok(state.partitions) {
-        faults.push(Obstacle::new(
+        errors.push(SurveyError::new(
             format!(
                 "{name} has {partitions} partitions, state.partitions is {}",
                 state.partitions
@@ -96,7 +96,7 @@ pub(in crate::cli) async fn faults(
     };
     let configs = configs.await.unwrap_or_default();
     for (key, wanted, found) in unfit_configs(|key| configs.get(key)?.value.clone()) {
-        faults.push(Obstacle::new(
+        errors.push(SurveyError::new(
             format!("{name} has {key}={found}, the state topic needs {key}={wanted}"),
             format!(
                 "if no other program uses the topic: {} --alter --entity-type topics --entity-name \
@@ -105,14 +105,14 @@ pub(in crate::cli) async fn faults(
             ),
         ));
     }
-    (faults, configs)
+    (errors, configs)
 }
 
 /// The topic that the first start of `run` would create, or the destination's refusal.
 pub(in crate::cli) async fn creation(
     state: &config::State,
-    destination: &Reached,
-) -> Result<NewTopic, Obstacle> {
+    destination: &Connected,
+) -> Result<NewTopic, SurveyError> {
     let name = state.topic.as_str();
     let new = NewTopic {
         name: name.into(),
@@ -142,5 +142,5 @@ pub(in crate::cli) async fn creation(
         Some(ErrorCode::POLICY_VIOLATION) => (found, super::POLICY.to_owned()),
         _ => (found, "look at the destination broker's log".to_owned()),
     };
-    Err(Obstacle::new(found, remedy))
+    Err(SurveyError::new(found, remedy))
 }

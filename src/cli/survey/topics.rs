@@ -7,7 +7,7 @@ use std::sync::Arc;
 use futures::StreamExt;
 use futures::stream;
 
-use super::{Obstacle, POLICY, Pair, Reached, state};
+use super::{Connected, POLICY, Pair, SurveyError, state};
 use crate::coordinator::Upstream;
 use crate::domain::error_chain::chain;
 use crate::domain::state_topic::state::DesiredState;
@@ -26,7 +26,7 @@ use crate::wire::error_code::ErrorCode;
 const DESCRIBED_AT_ONCE: usize = 100;
 
 /// Creations that are validated at the same time.
-const ASKED_AT_ONCE: usize = 4;
+const VALIDATED_AT_ONCE: usize = 4;
 
 /// One topic of the mirror.
 #[derive(Debug)]
@@ -43,7 +43,7 @@ pub(in crate::cli) enum TopicPlan {
     Create {
         source: SourceConfigs,
         creation: Creation,
-        /// The destination's answer to the validation.
+        /// The destination's response to the validation.
         creatable: Creatable,
     },
     /// The topic exists.
@@ -61,9 +61,9 @@ pub(in crate::cli) enum TopicPlan {
     /// `run` would refuse the topic, because the destination cannot have its partitions.
     Unfit(String),
     /// The destination refuses to create the topic.
-    Uncreatable(Obstacle),
+    Uncreatable(SurveyError),
     /// A cluster does not show the topic.
-    Unknown(Obstacle),
+    Unknown(SurveyError),
 }
 
 impl Topic {
@@ -76,7 +76,7 @@ impl Topic {
 pub(in crate::cli) type MirrorTopics = BTreeMap<Arc<str>, Topic>;
 
 /// Plans every topic that the mirror's filter matches.
-pub(in crate::cli) async fn look(
+pub(in crate::cli) async fn plan_topics(
     pair: &Pair<'_>,
     taken: &mut BTreeMap<Arc<str>, Arc<str>>,
 ) -> MirrorTopics {
@@ -90,8 +90,8 @@ pub(in crate::cli) async fn look(
             wanted.insert(Arc::clone(name), count(found));
         } else {
             // `run` skips the topic while the source reports the error.
-            let words = format!("the source reports {} for the topic", found.error);
-            let plan = TopicPlan::Unknown(Obstacle::new(words, ""));
+            let message = format!("the source reports {} for the topic", found.error);
+            let plan = TopicPlan::Unknown(SurveyError::new(message, ""));
             let partitions = 0;
             topics.insert(Arc::clone(name), Topic { partitions, plan });
         }
@@ -133,8 +133,8 @@ pub(in crate::cli) async fn look(
             pair.states
                 .owned_since(&mirror, &name, here.topic_id, on_divergence)
         }) {
-            let words = belongs_to_its_owner(&mirror, &name, &other);
-            Err(TopicPlan::Taken(words))
+            let message = belongs_to_its_owner(&mirror, &name, &other);
+            Err(TopicPlan::Taken(message))
         } else {
             taken.insert(Arc::clone(&name), Arc::clone(&mirror));
             let known = known.restored_configs;
@@ -155,7 +155,7 @@ pub(in crate::cli) async fn look(
                 (name, Topic { partitions, plan })
             }
         })
-        .buffer_unordered(ASKED_AT_ONCE);
+        .buffer_unordered(VALIDATED_AT_ONCE);
     topics.extend(created.collect::<Vec<_>>().await);
     topics
 }
@@ -165,29 +165,29 @@ pub(in crate::cli) fn count(topic: &TopicMetadata) -> i32 {
 }
 
 /// Configs of topics, or the reason why they are unknown.
-type Described<C = Configs> = BTreeMap<Arc<str>, Result<C, Obstacle>>;
+type Described<C = Configs> = BTreeMap<Arc<str>, Result<C, SurveyError>>;
 
-async fn configs(reached: &Reached, names: &[Arc<str>]) -> Described {
+async fn configs(connected: &Connected, names: &[Arc<str>]) -> Described {
     let mut found = Described::new();
     for some in names.chunks(DESCRIBED_AT_ONCE) {
-        let answers = match reached.any().await {
-            Ok(connection) => describe_configs(&connection, some, reached.timeout)
+        let responses = match connected.any().await {
+            Ok(connection) => describe_configs(&connection, some, connected.timeout)
                 .await
-                .map_err(|error| Obstacle::new(chain(&error).to_string(), "")),
-            Err(obstacle) => Err(obstacle),
+                .map_err(|error| SurveyError::new(chain(&error).to_string(), "")),
+            Err(error) => Err(error),
         };
-        match answers {
-            Ok(answers) => found.extend(answers.into_iter().map(|(name, configs)| {
+        match responses {
+            Ok(responses) => found.extend(responses.into_iter().map(|(name, configs)| {
                 let configs = configs.map_err(|refusal| {
-                    let remedy = reached
+                    let remedy = connected
                         .tools
                         .grant(&["DescribeConfigs"], &["--topic", &name]);
-                    Obstacle::new(format!("DescribeConfigs: {refusal}"), remedy)
+                    SurveyError::new(format!("DescribeConfigs: {refusal}"), remedy)
                 });
                 (name, configs)
             })),
-            Err(obstacle) => {
-                let unknown = |name| (Arc::clone(name), Err(obstacle.clone()));
+            Err(error) => {
+                let unknown = |name| (Arc::clone(name), Err(error.clone()));
                 found.extend(some.iter().map(unknown));
             }
         }
@@ -198,11 +198,11 @@ async fn configs(reached: &Reached, names: &[Arc<str>]) -> Described {
 fn described<'d, C>(side: Side, name: &str, all: &'d Described<C>) -> Result<&'d C, TopicPlan> {
     let unknown = |found: &str, remedy: &str| {
         let found = format!("configs at the {side}: {found}");
-        Err(TopicPlan::Unknown(Obstacle::new(found, remedy)))
+        Err(TopicPlan::Unknown(SurveyError::new(found, remedy)))
     };
     match all.get(name) {
         Some(Ok(configs)) => Ok(configs),
-        Some(Err(Obstacle { found, remedy })) => unknown(found, remedy),
+        Some(Err(SurveyError { found, remedy })) => unknown(found, remedy),
         None => unknown("the answer does not contain the topic", ""),
     }
 }
@@ -219,8 +219,8 @@ fn existing(
     if let Some(here) = here
         && !here.error.is_none()
     {
-        let words = format!("the destination reports {} for the topic", here.error);
-        return Err(TopicPlan::Unknown(Obstacle::new(words, "")));
+        let message = format!("the destination reports {} for the topic", here.error);
+        return Err(TopicPlan::Unknown(SurveyError::new(message, "")));
     }
     match (next_step(partitions, here.map(count)), here) {
         (Step::Refuse { reason }, _) => Err(TopicPlan::Unfit(reason)),
@@ -261,26 +261,26 @@ async fn create(
         replication_factor: creation.replication_factor,
         configs: creation.configs.clone().into_iter().collect(),
     };
-    let reached = pair.destination;
-    let connection = match reached.controller().await {
+    let connected = pair.destination;
+    let connection = match connected.controller().await {
         Ok(connection) => connection,
-        Err(obstacle) => return TopicPlan::Unknown(obstacle),
+        Err(error) => return TopicPlan::Unknown(error),
     };
-    match creatable_topic(&connection, &new, reached.timeout).await {
+    match creatable_topic(&connection, &new, connected.timeout).await {
         Ok(creatable) => TopicPlan::Create {
             source,
             creation,
             creatable,
         },
-        Err(error) => TopicPlan::Uncreatable(Obstacle::new(
+        Err(error) => TopicPlan::Uncreatable(SurveyError::new(
             chain(&error).to_string(),
-            creation_remedy(&error, reached, name),
+            creation_remedy(&error, connected, name),
         )),
     }
 }
 
 /// The remedy if the destination refuses to create a topic.
-fn creation_remedy(error: &AdminError, destination: &Reached, topic: &str) -> String {
+fn creation_remedy(error: &AdminError, destination: &Connected, topic: &str) -> String {
     match error.code() {
         Some(ErrorCode::TOPIC_AUTHORIZATION_FAILED | ErrorCode::CLUSTER_AUTHORIZATION_FAILED) => {
             let operations = [

@@ -62,7 +62,7 @@ pub enum VerifyCommandError {
     /// A bad address. Unreachable, because the configuration checks addresses.
     #[error("bad bootstrap server")]
     Address(#[from] BadAddress),
-    /// A cluster does not answer.
+    /// A cluster does not respond.
     #[error(transparent)]
     Cluster(#[from] ClusterError),
     /// The source is another cluster than configured.
@@ -187,7 +187,7 @@ async fn states(config: &Config, cluster: &Cluster) -> Result<Option<ReadModel>,
     Ok(survey::state::content(&config.state, cluster, &metadata, timeout).await)
 }
 
-/// Checks that both clusters answer and have the right cluster ids.
+/// Checks that both clusters respond and have the right cluster ids.
 async fn check_clusters(
     mirror: &Mirror,
     source: &Cluster,

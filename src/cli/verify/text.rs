@@ -151,7 +151,7 @@ fn summary(report: &VerifyReport) -> String {
     if report.is_equal() {
         text.push_str("all equal");
     } else {
-        let faults: Vec<String> = [
+        let errors: Vec<String> = [
             (report.missing_topics.len(), "topics missing"),
             (count(Class::Different), "partitions different"),
             (count(Class::Unreadable), "partitions unreadable"),
@@ -161,7 +161,7 @@ fn summary(report: &VerifyReport) -> String {
         .filter(|(number, _)| *number > 0)
         .map(|(number, what)| format!("{} {what}", counted(number)))
         .collect();
-        text.push_str(&faults.join(", "));
+        text.push_str(&errors.join(", "));
     }
     let filled = HumanCount(report.filled_offsets());
     if filled.0 > 0 {
@@ -235,7 +235,7 @@ mod tests {
     }
 
     #[test]
-    fn differences_come_first_and_in_words() {
+    fn differences_come_first_and_have_details() {
         let mut parts: Vec<_> = (0..40).map(|at| part(at, 0, Outcome::Equal)).collect();
         parts[5] = part(5, 7, Outcome::Equal);
         parts[39] = part(

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use crate::cli::plan::rows::{Action, Row};
-use crate::cli::survey::{Pair, Reached};
+use crate::cli::survey::{Connected, Pair};
 use crate::domain::error_chain::chain;
 use crate::domain::groups::config_changes;
 use crate::domain::state_topic::group_records::copied_configs;
@@ -16,7 +16,7 @@ const WHAT: &str = "group config";
 /// One row for each config to set or to remove.
 pub(super) async fn rows(pair: &Pair<'_>) -> Vec<Row> {
     let rows = changes(pair).await;
-    rows.unwrap_or_else(|words| vec![pair.note(WHAT, Action::Unknown, words)])
+    rows.unwrap_or_else(|message| vec![pair.note(WHAT, Action::Unknown, message)])
 }
 
 async fn changes(pair: &Pair<'_>) -> Result<Vec<Row>, String> {
@@ -40,8 +40,9 @@ async fn changes(pair: &Pair<'_>) -> Result<Vec<Row>, String> {
             (Err(refusal), _) => rows.push(unread(pair, source, &group, &refusal)),
             (_, Some(Err(refusal))) => rows.push(unread(pair, destination, &group, refusal)),
             (Ok(_), None) => {
-                let words = "the destination is older than Kafka 4.0 and has no configs of groups";
-                rows.push(pair.row(WHAT, &*group, Action::Leave).remark(words));
+                let message =
+                    "the destination is older than Kafka 4.0 and has no configs of groups";
+                rows.push(pair.row(WHAT, &*group, Action::Leave).remark(message));
             }
             (Ok(values), Some(Ok(here))) => {
                 let known = copied.get(&group).cloned().unwrap_or_default();
@@ -57,13 +58,13 @@ async fn changes(pair: &Pair<'_>) -> Result<Vec<Row>, String> {
 }
 
 /// The row of a group whose configs a cluster does not show.
-fn unread(pair: &Pair<'_>, reached: &Reached, group: &str, refusal: &Refusal) -> Row {
-    let words = format!("at the {}: {refusal}", reached.cluster.side());
+fn unread(pair: &Pair<'_>, connected: &Connected, group: &str, refusal: &Refusal) -> Row {
+    let message = format!("at the {}: {refusal}", connected.cluster.side());
     if refusal.code != ErrorCode::GROUP_AUTHORIZATION_FAILED {
-        return pair.row(WHAT, group, Action::Unknown).remark(words);
+        return pair.row(WHAT, group, Action::Unknown).remark(message);
     }
-    let command = reached
+    let command = connected
         .tools
         .grant(&["DescribeConfigs"], &["--group", group]);
-    (pair.row(WHAT, group, Action::Leave)).remark(format!("{words}; {command}"))
+    (pair.row(WHAT, group, Action::Leave)).remark(format!("{message}; {command}"))
 }

@@ -17,7 +17,7 @@ pub(super) async fn rows(pair: &Pair<'_>, topics: &MirrorTopics, restarts: Resta
     let mut inherited = inherited(pair, restarts.continued).await;
     inherited.extend(restarts.truncated);
     let mut rows = offsets::rows(pair, topics, inherited, &restarts.deleted).await;
-    if pair.mirror.groups.sync && super::topics::any_goes_on(topics) {
+    if pair.mirror.groups.sync && super::topics::any_is_active(topics) {
         rows.extend(configs::rows(pair).await);
     }
     rows

@@ -8,7 +8,7 @@ use futures::future::join_all;
 
 use crate::cli::plan::rows::{Action, Row};
 use crate::cli::survey::topics::MirrorTopics;
-use crate::cli::survey::{Pair, Reached};
+use crate::cli::survey::{Connected, Pair};
 use crate::domain::error_chain::chain;
 use crate::domain::groups::{OffsetVerdict, offset_verdict};
 use crate::domain::state_topic::group_records::{
@@ -37,7 +37,7 @@ struct AtSource {
 }
 
 /// A group at the destination.
-struct Here {
+struct DestinationGroup {
     has_members: bool,
     offsets: GroupOffsets,
 }
@@ -95,16 +95,16 @@ pub(super) async fn rows(
     let wanted = |group: &str| any_goes_back || groups.contains_key(group);
     let here = match at_destination(pair.destination, wanted).await {
         Ok(here) => here,
-        Err(words) => {
-            rows.push(pair.note(WHAT, Action::Unknown, words));
+        Err(message) => {
+            rows.push(pair.note(WHAT, Action::Unknown, message));
             return rows;
         }
     };
     if !here.knows_shares {
         for group in shares {
             if groups.remove(&group).is_some() {
-                let words = "the destination does not support share groups";
-                rows.push(pair.row(WHAT, &*group, Action::Leave).remark(words));
+                let message = "the destination does not support share groups";
+                rows.push(pair.row(WHAT, &*group, Action::Leave).remark(message));
             }
         }
     }
@@ -133,11 +133,11 @@ pub(super) async fn rows(
     )
     .await;
     for (leader, error) in silent {
-        let words = format!(
+        let message = format!(
             "ends of logs at destination broker {leader}: {}",
             chain(&error)
         );
-        rows.push(pair.note(WHAT, Action::Unknown, words));
+        rows.push(pair.note(WHAT, Action::Unknown, message));
     }
     // Skip existing partitions whose log end is unknown.
     for offsets in groups.values_mut() {
@@ -161,29 +161,29 @@ async fn at_source(pair: &Pair<'_>, topics: &MirrorTopics) -> AtSource {
     if !pair.mirror.groups.sync {
         return AtSource::default();
     }
-    let reached = pair.source;
-    let asked = reached.metadata.brokers.keys().map(async |broker| {
-        let connection = reached.cluster.broker(*broker, Lane::Groups).await?;
+    let connected = pair.source;
+    let requests = connected.metadata.brokers.keys().map(async |broker| {
+        let connection = connected.cluster.broker(*broker, Lane::Groups).await?;
         let wanted = |group: &str| pair.mirror.groups.filter.matches(group);
-        read_groups(&connection, wanted, reached.timeout).await
+        read_groups(&connection, wanted, connected.timeout).await
     });
     let is_mirrored = |name: &TopicPartition| {
         let topic = topics.get(&name.topic);
         topic.is_some_and(|topic| topic.is_mirrored() && name.partition < topic.partitions)
     };
     let mut found = AtSource::default();
-    let brokers = reached.metadata.brokers.keys();
-    for (broker, answer) in brokers.zip(join_all(asked).await) {
-        let answer = match answer {
-            Ok(answer) => answer,
+    let brokers = connected.metadata.brokers.keys();
+    for (broker, response) in brokers.zip(join_all(requests).await) {
+        let response = match response {
+            Ok(response) => response,
             Err(error) => {
-                let words = format!("groups of source broker {broker}: {}", chain(&error));
-                found.rows.push(pair.note(WHAT, Action::Unknown, words));
+                let message = format!("groups of source broker {broker}: {}", chain(&error));
+                found.rows.push(pair.note(WHAT, Action::Unknown, message));
                 continue;
             }
         };
-        found.shares.extend(answer.shares);
-        for (group, offsets) in answer.offsets {
+        found.shares.extend(response.shares);
+        for (group, offsets) in response.offsets {
             match offsets {
                 Ok(mut offsets) => {
                     offsets.retain(|name, _| is_mirrored(name));
@@ -194,7 +194,7 @@ async fn at_source(pair: &Pair<'_>, topics: &MirrorTopics) -> AtSource {
                 Err(code) => {
                     let mut remark = format!("at the source: {code}");
                     if code == ErrorCode::GROUP_AUTHORIZATION_FAILED {
-                        let command = reached.tools.grant(&["Describe"], &["--group", &group]);
+                        let command = connected.tools.grant(&["Describe"], &["--group", &group]);
                         remark = format!("{remark}; {command}");
                     }
                     let row = pair.row(WHAT, &*group, Action::Unknown);
@@ -209,44 +209,45 @@ async fn at_source(pair: &Pair<'_>, topics: &MirrorTopics) -> AtSource {
 /// Groups at the destination.
 struct AtDestination {
     /// The groups that exist there.
-    groups: BTreeMap<Arc<str>, Here>,
+    groups: BTreeMap<Arc<str>, DestinationGroup>,
     /// False if a broker is too old for share groups.
     knows_shares: bool,
 }
 
 async fn at_destination(
-    reached: &Reached,
+    connected: &Connected,
     wanted: impl Fn(&str) -> bool + Sync,
 ) -> Result<AtDestination, String> {
-    let asked = reached.metadata.brokers.keys().map(async |broker| {
-        let told = of_broker(reached, *broker, &wanted).await;
-        told.map_err(|error| format!("groups of destination broker {broker}: {}", chain(&error)))
+    let requests = connected.metadata.brokers.keys().map(async |broker| {
+        let response = of_broker(connected, *broker, &wanted).await;
+        response
+            .map_err(|error| format!("groups of destination broker {broker}: {}", chain(&error)))
     });
     let mut found = AtDestination {
         groups: BTreeMap::new(),
         knows_shares: true,
     };
-    for answer in join_all(asked).await {
-        let answer = answer?;
-        found.groups.extend(answer.groups);
-        found.knows_shares &= answer.knows_shares;
+    for response in join_all(requests).await {
+        let response = response?;
+        found.groups.extend(response.groups);
+        found.knows_shares &= response.knows_shares;
     }
     Ok(found)
 }
 
 async fn of_broker(
-    reached: &Reached,
+    connected: &Connected,
     broker: BrokerId,
     wanted: impl Fn(&str) -> bool + Send,
 ) -> Result<AtDestination, GroupCallError> {
-    let connection = reached.cluster.broker(broker, Lane::Groups).await?;
-    let listed = list_groups(&connection, reached.timeout).await?;
+    let connection = connected.cluster.broker(broker, Lane::Groups).await?;
+    let listed = list_groups(&connection, connected.timeout).await?;
     let active = listed.iter().filter(|group| has_members(group));
     let active: BTreeSet<&str> = active.map(|group| group.group_id.as_str()).collect();
-    let found = read_groups(&connection, wanted, reached.timeout).await?;
+    let found = read_groups(&connection, wanted, connected.timeout).await?;
     let here = found.offsets.into_iter().map(|(group, offsets)| {
         let has_members = active.contains(&*group);
-        let here = Here {
+        let here = DestinationGroup {
             has_members,
             offsets,
         };
@@ -263,7 +264,7 @@ fn group_row(
     mirror: &str,
     group: &Arc<str>,
     source: &Offsets,
-    here: Option<&Here>,
+    here: Option<&DestinationGroup>,
     commits: &Commits,
 ) -> Option<Row> {
     let row = |action| Row::new(mirror, WHAT, &**group, action);
@@ -350,7 +351,7 @@ mod tests {
     }
 
     #[test]
-    fn a_group_is_one_row_with_what_is_committed_cut_and_left() {
+    fn a_group_has_one_row_with_committed_limited_and_kept_offsets() {
         type Case<'a> = (&'a str, &'a [i64], Option<(&'a str, &'a [i64])>, &'a str);
         // Copies of the partitions 0 and 1 are there, and hold 100 offsets.
         let logs: Logs = (0..2)
@@ -392,7 +393,7 @@ mod tests {
             ),
         ];
         for (what, source, here, wanted) in cases {
-            let here = here.map(|(state, here)| Here {
+            let here = here.map(|(state, here)| DestinationGroup {
                 has_members: state == "Stable",
                 offsets: Ok(offsets(here)),
             });

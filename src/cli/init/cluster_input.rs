@@ -1,14 +1,14 @@
-//! Finds out how one cluster speaks, and asks for what it wants. Must send no other request than Metadata.
+//! Detects the security protocol of one cluster, and prompts for missing settings. Must send no other request than Metadata.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use super::files::Files;
 use super::missing::Missing;
-use super::person::Person;
-use super::security::{Keys, Lack, lack};
-use super::text::Found;
-use super::{InitError, say};
+use super::prompt::Prompt;
+use super::security::{Keys, MissingSetting, missing_setting};
+use super::text::Detected;
+use super::{InitError, print};
 use crate::config::Security;
 use crate::domain::address::{Address, BadAddress};
 use crate::domain::error_chain::chain;
@@ -19,13 +19,13 @@ use crate::kafka::dial::Secured;
 const TOKEN_LIMIT: Duration = Duration::from_secs(10);
 
 /// The arguments for one cluster.
-pub(super) struct End {
+pub(super) struct ClusterInput {
     side: Side,
     servers: Vec<Address>,
     keys: Keys,
 }
 
-impl End {
+impl ClusterInput {
     pub(super) fn new(side: Side, servers: &[Address], keys: &[(String, String)]) -> Self {
         Self {
             side,
@@ -35,12 +35,12 @@ impl End {
     }
 
     /// Detects the security protocol of the cluster, and prompts for each missing key. `like` has the defaults of the prompts.
-    pub(super) async fn find(
+    pub(super) async fn detect(
         self,
         like: &Keys,
-        person: Option<&Person>,
+        prompt: Option<&Prompt>,
         files: &mut Files,
-    ) -> Result<Found, InitError> {
+    ) -> Result<Detected, InitError> {
         let (side, mut servers, mut keys) = (self.side, self.servers, self.keys);
         let (flag, question) = match side {
             Side::Source => ("--source", "Source, the cluster to copy from"),
@@ -49,8 +49,8 @@ impl End {
         let question = format!("{question} (host:port, more with commas)");
         let security_flag = format!("{flag}-security");
         if servers.is_empty() {
-            let person = person.ok_or(InitError::Missing { flag })?;
-            servers = person.ask(&question, None, addresses)?;
+            let prompt = prompt.ok_or(InitError::Missing { flag })?;
+            servers = prompt.read(&question, None, addresses)?;
         }
         // The error of the first try, while TLS is a guess.
         let mut before_tls = None;
@@ -58,32 +58,32 @@ impl End {
             let security = keys.security(&security_flag)?;
             let error = match metadata(side, &servers, &security).await? {
                 Ok(metadata) => {
-                    let found = Found {
+                    let found = Detected {
                         servers,
                         keys,
                         metadata,
                     };
-                    say(&format!("{side}: {}\n", found.summary()))?;
+                    print(&format!("{side}: {}\n", found.summary()))?;
                     return Ok(found);
                 }
                 Err(error) => error,
             };
-            let lack = lack(&error, &keys);
-            if lack == Some(Lack::Tls) {
+            let missing_setting = missing_setting(&error, &keys);
+            if missing_setting == Some(MissingSetting::Tls) {
                 keys.tls = true;
                 before_tls = Some(error);
                 continue;
             }
-            let plain_error = before_tls.take().filter(|_| lack.is_none());
+            let plain_error = before_tls.take().filter(|_| missing_setting.is_none());
             // TLS did not help either.
             keys.tls &= plain_error.is_none();
-            if let Some(Lack::Mechanism(name)) = lack
+            if let Some(MissingSetting::Mechanism(name)) = missing_setting
                 && keys.get("sasl_mechanism").is_none()
             {
                 keys.set("sasl_mechanism", name);
                 continue;
             }
-            if let Some(Lack::Login) = lack
+            if let Some(MissingSetting::Login) = missing_setting
                 && keys.is_open()
                 && !keys.login
             {
@@ -104,33 +104,34 @@ impl End {
                 ),
                 (error, None) => chain(&error).to_string(),
             };
-            let Some(person) = person else {
-                let remedy = lack.map(|lack| lack.remedy(&security_flag));
+            let Some(prompt) = prompt else {
+                let remedy =
+                    missing_setting.map(|missing_setting| missing_setting.remedy(&security_flag));
                 let remedy = remedy.map(|remedy| format!("; try {remedy}"));
                 return Err(InitError::Unreachable {
                     reason,
                     remedy: remedy.unwrap_or_default(),
                 });
             };
-            person.tell(&format!("  {reason}"))?;
-            match lack {
-                None => servers = person.ask(&question, Some(&listed(&servers)), addresses)?,
-                Some(lack) => {
+            prompt.show(&format!("  {reason}"))?;
+            match missing_setting {
+                None => servers = prompt.read(&question, Some(&listed(&servers)), addresses)?,
+                Some(missing_setting) => {
                     let mut missing = Missing {
                         side,
                         like,
                         keys: &mut keys,
-                        person,
+                        prompt,
                         files,
                     };
-                    missing.ask_for(lack)?;
+                    missing.prompt_for(missing_setting)?;
                 }
             }
         }
     }
 }
 
-/// Asks the cluster for its brokers and topics.
+/// Reads the brokers and topics of the cluster.
 async fn metadata(
     side: Side,
     servers: &[Address],

@@ -7,11 +7,11 @@ use serde::Serialize;
 use tokio::time::Instant;
 
 /// An operator may have removed the process on purpose.
-const MISSED_FOR: Duration = Duration::from_secs(6 * 3600);
+const REMEMBERED_FOR: Duration = Duration::from_secs(6 * 3600);
 
 /// Never has more names than the largest group had members.
 #[derive(Debug, Default)]
-pub(super) struct Roll {
+pub(super) struct DepartedMembers {
     present: BTreeSet<String>,
     /// The oldest first.
     missing: VecDeque<(String, Instant)>,
@@ -23,9 +23,9 @@ pub(super) struct MissingJson {
     age_seconds: u64,
 }
 
-impl Roll {
-    /// Takes the members of now. A new name replaces a missing one: a container can return under another name.
-    pub(super) fn call(&mut self, members: BTreeSet<String>, now: Instant) {
+impl DepartedMembers {
+    /// Records the current members. A new name replaces a missing one: a container can return under another name.
+    pub(super) fn update(&mut self, members: BTreeSet<String>, now: Instant) {
         // This process is outside the group itself.
         if members.is_empty() {
             return;
@@ -38,7 +38,7 @@ impl Roll {
             self.missing.pop_front();
         }
         self.missing
-            .retain(|(_, since)| now.saturating_duration_since(*since) < MISSED_FOR);
+            .retain(|(_, since)| now.saturating_duration_since(*since) < REMEMBERED_FOR);
         self.present = members;
     }
 
@@ -56,8 +56,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_process_is_missed_until_it_returns_is_replaced_or_hours_have_passed() {
-        let (mut roll, begin) = (Roll::default(), Instant::now());
+    fn a_departed_member_is_listed_until_it_returns_is_replaced_or_expires() {
+        let (mut departed, begin) = (DepartedMembers::default(), Instant::now());
         for (hours, members, missed) in [
             (0, "abc", ""),
             (0, "", ""),
@@ -70,8 +70,8 @@ mod tests {
             (7, "ac", ""),
         ] {
             let now = begin + Duration::from_secs(hours * 3600);
-            roll.call(members.chars().map(String::from).collect(), now);
-            let found = roll.missing(now).into_iter().map(|one| one.sidecar);
+            departed.update(members.chars().map(String::from).collect(), now);
+            let found = departed.missing(now).into_iter().map(|one| one.sidecar);
             assert_eq!(found.collect::<String>(), missed, "{hours} {members}");
         }
     }

@@ -1,4 +1,4 @@
-//! Errors and states in words for people. Must not decide anything.
+//! The messages for error codes and partition states. Must not decide anything.
 
 use crate::domain::state_topic::state::PartitionState;
 use crate::wire::error_code::ErrorCode;
@@ -6,12 +6,12 @@ use crate::wire::error_code::ErrorCode;
 /// An error of a mirror call: name, number, and the server's message or ours.
 pub(super) fn refusal(code: ErrorCode, message: Option<&str>) -> String {
     let name = code.mirror_name().unwrap_or("unknown error");
-    let words = message
+    let message = message
         .filter(|message| !message.is_empty())
         .or_else(|| explained(code));
-    words.map_or_else(
+    message.map_or_else(
         || format!("{name} ({})", code.0),
-        |words| format!("{name} ({}): {words}", code.0),
+        |message| format!("{name} ({}): {message}", code.0),
     )
 }
 
@@ -59,7 +59,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_servers_words_win_over_ours() {
+    fn the_servers_message_replaces_the_default() {
         for (code, message, wanted) in [
             (
                 140,

@@ -1,4 +1,4 @@
-//! What this process knows of mirrors and partitions, as DescribeClusterMirrors shows it. Must not ask anybody.
+//! What this process knows of mirrors and partitions, as DescribeClusterMirrors shows it. Must not send requests.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -117,7 +117,7 @@ impl MirrorService {
     }
 }
 
-/// What the state topic says of a topic as a whole.
+/// A topic as the state topic records it, without partitions.
 fn of_topic(known: Option<&TopicValue>, topic_name: Arc<str>) -> DescribedMirrorTopic {
     let Some(known) = known else {
         return DescribedMirrorTopic {

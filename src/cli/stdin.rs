@@ -1,4 +1,4 @@
-//! Reads lines that people type, passwords without echo. Must not keep a line, nor decide if an answer is good.
+//! Reads lines from standard input, and passwords without echo. Must not keep or validate a line.
 
 use std::fs::File;
 use std::io::{self, IsTerminal, Read, Write};
@@ -10,11 +10,11 @@ use zeroize::Zeroizing;
 /// Why a line cannot be read.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
-pub enum TypedError {
+pub enum StdinError {
     /// Standard input, which may be a terminal.
     #[error("cannot read standard input: {0}")]
     Read(#[source] io::Error),
-    /// Nobody answers.
+    /// The input ended too early.
     #[error("standard input ended before the last answer")]
     Ended,
     /// The echo of the terminal cannot be switched off.
@@ -28,45 +28,47 @@ pub enum TypedError {
     NotText,
 }
 
+renamed!(TypedError = StdinError);
+
 /// A login message has room for sixteen times as many bytes.
 const MAX_LINE_BYTES: usize = 1024;
 
 /// Standard input without the buffer of [`io::stdin`], which is never wiped.
 pub(super) struct Input {
     file: File,
-    /// True if a person types.
+    /// True if standard input is a terminal.
     pub(super) is_terminal: bool,
 }
 
 impl Input {
-    pub(super) fn open() -> Result<Self, TypedError> {
+    pub(super) fn open() -> Result<Self, StdinError> {
         let input = io::stdin();
         let file = input.as_fd().try_clone_to_owned().map(File::from);
         Ok(Self {
-            file: file.map_err(TypedError::Read)?,
+            file: file.map_err(StdinError::Read)?,
             is_terminal: input.is_terminal(),
         })
     }
 
     /// One line without its line break; `None` at the end of the input.
-    pub(super) fn line(&self) -> Result<Option<Zeroizing<String>>, TypedError> {
+    pub(super) fn line(&self) -> Result<Option<Zeroizing<String>>, StdinError> {
         read_line(&self.file)
     }
 
     /// Switches off the echo until the result is dropped.
-    pub(super) fn hide(&self) -> Result<Unseen, TypedError> {
-        Unseen::on(self.file.as_fd().try_clone_to_owned())
+    pub(super) fn hide(&self) -> Result<EchoGuard, StdinError> {
+        EchoGuard::on(self.file.as_fd().try_clone_to_owned())
     }
 }
 
 /// Writes to standard error, because standard output has the result.
-pub(super) fn prompt(text: &str) -> Result<(), TypedError> {
+pub(super) fn write_prompt(text: &str) -> Result<(), StdinError> {
     io::stderr()
         .write_all(text.as_bytes())
-        .map_err(TypedError::Read)
+        .map_err(StdinError::Read)
 }
 
-fn read_line(mut input: impl Read) -> Result<Option<Zeroizing<String>>, TypedError> {
+fn read_line(mut input: impl Read) -> Result<Option<Zeroizing<String>>, StdinError> {
     // Full capacity from the start: a growing buffer would leave copies of a password in memory. The line break can have two bytes.
     let longest = MAX_LINE_BYTES.saturating_add(2);
     let mut line = Zeroizing::new(Vec::with_capacity(longest));
@@ -77,41 +79,41 @@ fn read_line(mut input: impl Read) -> Result<Option<Zeroizing<String>>, TypedErr
             Ok(0) if line.is_empty() => return Ok(None),
             Ok(0) => break,
             Ok(_) if byte.contains(&b'\n') => break,
-            Ok(_) if line.len() >= longest => return Err(TypedError::TooLong),
+            Ok(_) if line.len() >= longest => return Err(StdinError::TooLong),
             Ok(_) => line.extend_from_slice(&*byte),
             Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
-            Err(error) => return Err(TypedError::Read(error)),
+            Err(error) => return Err(StdinError::Read(error)),
         }
     }
-    let text = std::str::from_utf8(&line).map_err(|_| TypedError::NotText)?;
+    let text = std::str::from_utf8(&line).map_err(|_| StdinError::NotText)?;
     let text = text.strip_suffix('\r').unwrap_or(text);
     if text.len() > MAX_LINE_BYTES {
-        return Err(TypedError::TooLong);
+        return Err(StdinError::TooLong);
     }
     Ok(Some(Zeroizing::new(text.to_owned())))
 }
 
 /// Switches off the echo of a terminal until it is dropped. After an interrupt the shell restores the echo.
-pub(super) struct Unseen {
+pub(super) struct EchoGuard {
     terminal: OwnedFd,
     before: Termios,
 }
 
-impl Unseen {
-    fn on(terminal: io::Result<OwnedFd>) -> Result<Self, TypedError> {
-        let echo = |error: rustix::io::Errno| TypedError::Echo(error.into());
-        let terminal = terminal.map_err(TypedError::Echo)?;
+impl EchoGuard {
+    fn on(terminal: io::Result<OwnedFd>) -> Result<Self, StdinError> {
+        let echo = |error: rustix::io::Errno| StdinError::Echo(error.into());
+        let terminal = terminal.map_err(StdinError::Echo)?;
         let before = tcgetattr(&terminal).map_err(echo)?;
-        let mut unseen = before.clone();
-        unseen.local_modes.remove(LocalModes::ECHO);
+        let mut hidden = before.clone();
+        hidden.local_modes.remove(LocalModes::ECHO);
         // Echo the line break, so that the next prompt starts a new line.
-        unseen.local_modes.insert(LocalModes::ECHONL);
-        tcsetattr(&terminal, OptionalActions::Flush, &unseen).map_err(echo)?;
+        hidden.local_modes.insert(LocalModes::ECHONL);
+        tcsetattr(&terminal, OptionalActions::Flush, &hidden).map_err(echo)?;
         Ok(Self { terminal, before })
     }
 }
 
-impl Drop for Unseen {
+impl Drop for EchoGuard {
     fn drop(&mut self) {
         // There is no remedy for an error here.
         tcsetattr(&self.terminal, OptionalActions::Now, &self.before).ok();

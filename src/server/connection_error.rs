@@ -1,4 +1,4 @@
-//! Why the listener closes a connection. Counts every rejection, and logs repeated ones once. Must not close anything.
+//! Why the listener closes a connection. Counts every error, and logs repeated ones once. Must not close anything.
 
 use std::collections::HashMap;
 use std::net::{IpAddr, SocketAddr};
@@ -13,9 +13,9 @@ use crate::security::{NoPlace, TlsFault};
 use crate::wire::bounded::DecodeError;
 use crate::wire::frame::FrameLengthError;
 
-/// What a peer did wrong, so that its connection is closed.
+/// Why the listener closes a peer's connection.
 #[derive(Debug, thiserror::Error)]
-pub(super) enum Rejection {
+pub(super) enum ConnectionError {
     /// A frame length below zero.
     #[error("a frame length of {length} is no length")]
     NegativeLength { length: i32 },
@@ -56,7 +56,7 @@ pub(super) enum Rejection {
         "user {user:?} is gone from the users file, or has other roles or another password now"
     )]
     UserChanged { user: String },
-    /// An answer of ours that the requested version cannot express.
+    /// A response of ours that the requested version cannot express.
     #[error("an answer cannot be written")]
     Unwritable,
     /// A request header that cannot be read.
@@ -85,7 +85,7 @@ pub(super) enum Rejection {
     /// A frame that takes too long to arrive.
     #[error("the client did not send a whole request within {after:?}: only {got} bytes arrived")]
     SlowSender { after: Duration, got: usize },
-    /// An answer that the peer does not read in time.
+    /// A response that the peer does not read in time.
     #[error("an answer was not read within {after:?}")]
     SlowReader { after: Duration },
     /// More connections than limits.connections.
@@ -98,7 +98,7 @@ pub(super) enum Rejection {
     ConnectionsOfAddress { limit: usize },
 }
 
-impl From<NoPlace> for Rejection {
+impl From<NoPlace> for ConnectionError {
     fn from(none: NoPlace) -> Self {
         match none {
             NoPlace::AllTaken { limit } => Self::Connections { limit },
@@ -107,7 +107,7 @@ impl From<NoPlace> for Rejection {
     }
 }
 
-impl Rejection {
+impl ConnectionError {
     /// The value of the label `reason`.
     pub(super) const fn label(&self) -> &'static str {
         match self {
@@ -164,24 +164,24 @@ impl Rejection {
     }
 }
 
-/// Logs rejections, and remembers which were logged.
+/// Logs errors, and remembers which were logged.
 #[derive(Debug)]
-pub(super) struct Complaints {
+pub(super) struct ErrorLog {
     metrics: Metrics,
-    told: Mutex<HashMap<Kind, Told>>,
+    logged: Mutex<HashMap<Kind, Logged>>,
 }
 
-/// Rejections of the same kind look identical in the log.
+/// Errors of the same kind look identical in the log.
 type Kind = (IpAddr, &'static str, Option<i16>);
 
 #[derive(Debug)]
-struct Told {
+struct Logged {
     at: Instant,
     untold: u64,
 }
 
-impl Complaints {
-    /// Rejections of the same kind are logged once in this time.
+impl ErrorLog {
+    /// Errors of the same kind are logged once in this time.
     const PAUSE: Duration = Duration::from_secs(60);
 
     /// Most kinds that are logged in this time: a peer can invent api keys without end.
@@ -190,20 +190,20 @@ impl Complaints {
     pub(super) fn new(metrics: Metrics) -> Self {
         Self {
             metrics,
-            told: Mutex::default(),
+            logged: Mutex::default(),
         }
     }
 
-    /// Counts a rejection, and logs it unless its kind was logged just before.
-    pub(super) fn reject(&self, peer: SocketAddr, rejection: &Rejection) {
-        let reason = rejection.label();
+    /// Counts an error, and logs it unless its kind was logged just before.
+    pub(super) fn record(&self, peer: SocketAddr, error: &ConnectionError) {
+        let reason = error.label();
         self.metrics
             .listener_rejected
             .with_label_values(&[reason])
             .inc();
-        let call = rejection.call();
+        let call = error.call();
         let kind = (peer.ip(), reason, call.map(|(api_key, _)| api_key));
-        let Some(before) = self.tell(kind, Instant::now()) else {
+        let Some(before) = self.should_log(kind, Instant::now()) else {
             return;
         };
         warn!(
@@ -212,15 +212,15 @@ impl Complaints {
             api_key = call.map(|(api_key, _)| api_key),
             version = call.map(|(_, version)| version),
             untold = before,
-            "listener closed a connection: {rejection}"
+            "listener closed a connection: {error}"
         );
     }
 
-    /// `None` if this rejection must not be logged. Otherwise the number of its kind that were not logged since the last time.
-    fn tell(&self, kind: Kind, now: Instant) -> Option<u64> {
-        let mut told = self.told.lock().unwrap_or_else(PoisonError::into_inner);
-        let fresh = |told: &Told| now.duration_since(told.at) < Self::PAUSE;
-        if let Some(last) = told.get_mut(&kind) {
+    /// `None` if this error must not be logged. Otherwise the number of its kind that were not logged since the last time.
+    fn should_log(&self, kind: Kind, now: Instant) -> Option<u64> {
+        let mut logged = self.logged.lock().unwrap_or_else(PoisonError::into_inner);
+        let fresh = |logged: &Logged| now.duration_since(logged.at) < Self::PAUSE;
+        if let Some(last) = logged.get_mut(&kind) {
             if fresh(last) {
                 last.untold = last.untold.saturating_add(1);
                 return None;
@@ -228,13 +228,13 @@ impl Complaints {
             last.at = now;
             return Some(std::mem::take(&mut last.untold));
         }
-        if told.len() >= Self::MOST {
-            told.retain(|_, told| fresh(told));
-            if told.len() >= Self::MOST {
+        if logged.len() >= Self::MOST {
+            logged.retain(|_, logged| fresh(logged));
+            if logged.len() >= Self::MOST {
                 return None;
             }
         }
-        told.insert(kind, Told { at: now, untold: 0 });
+        logged.insert(kind, Logged { at: now, untold: 0 });
         Some(0)
     }
 }
@@ -248,36 +248,36 @@ mod tests {
     }
 
     #[test]
-    fn the_same_is_told_once_a_minute_and_counted_meanwhile() {
-        let complaints = Complaints::new(Metrics::new("0").unwrap());
+    fn a_repeated_error_is_logged_once_a_minute_and_counted() {
+        let error_log = ErrorLog::new(Metrics::new("0").unwrap());
         let start = Instant::now();
-        assert_eq!(complaints.tell(kind(1, 3), start), Some(0));
+        assert_eq!(error_log.should_log(kind(1, 3), start), Some(0));
         for _ in 0..5 {
-            assert_eq!(complaints.tell(kind(1, 3), start), None);
+            assert_eq!(error_log.should_log(kind(1, 3), start), None);
         }
-        assert_eq!(complaints.tell(kind(1, 4), start), Some(0));
-        assert_eq!(complaints.tell(kind(2, 3), start), Some(0));
-        let later = start + Complaints::PAUSE;
-        assert_eq!(complaints.tell(kind(1, 3), later), Some(5));
-        assert_eq!(complaints.tell(kind(1, 3), later), None);
+        assert_eq!(error_log.should_log(kind(1, 4), start), Some(0));
+        assert_eq!(error_log.should_log(kind(2, 3), start), Some(0));
+        let later = start + ErrorLog::PAUSE;
+        assert_eq!(error_log.should_log(kind(1, 3), later), Some(5));
+        assert_eq!(error_log.should_log(kind(1, 3), later), None);
     }
 
     #[test]
-    fn what_is_remembered_has_a_limit() {
-        let complaints = Complaints::new(Metrics::new("0").unwrap());
+    fn the_number_of_remembered_errors_is_limited() {
+        let error_log = ErrorLog::new(Metrics::new("0").unwrap());
         let start = Instant::now();
-        let told = |now| {
-            let tell = |address| complaints.tell(kind(address, 3), now);
-            (0..10_000).filter_map(tell).count()
+        let logged = |now| {
+            let should_log = |address| error_log.should_log(kind(address, 3), now);
+            (0..10_000).filter_map(should_log).count()
         };
-        assert_eq!(told(start), Complaints::MOST);
-        let later = start + Complaints::PAUSE;
-        assert_eq!(told(later), Complaints::MOST);
-        assert!(complaints.told.lock().unwrap().len() <= Complaints::MOST);
+        assert_eq!(logged(start), ErrorLog::MOST);
+        let later = start + ErrorLog::PAUSE;
+        assert_eq!(logged(later), ErrorLog::MOST);
+        assert!(error_log.logged.lock().unwrap().len() <= ErrorLog::MOST);
     }
 
     #[test]
-    fn lengths_that_are_something_else_are_recognised() {
+    fn tls_and_http_are_recognised_in_a_length_field() {
         for (prefix, label) in [
             ([0xff, 0xff, 0xff, 0xff], "negative_length"),
             ([0x7f, 0xff, 0xff, 0xff], "oversized"),
@@ -290,7 +290,7 @@ mod tests {
             let length = i32::from_be_bytes(prefix);
             let error = FrameLengthError { length, max: 10 };
             assert_eq!(
-                Rejection::of_length(prefix, error).label(),
+                ConnectionError::of_length(prefix, error).label(),
                 label,
                 "{prefix:?}"
             );

@@ -15,7 +15,7 @@ const WHAT: &str = "on_divergence";
 
 pub(super) async fn check(pair: &Pair<'_>, planned: &MirrorTopics, report: &mut CheckReport) {
     let (policy, destination) = (&pair.mirror.policy, pair.destination);
-    // The rows of the destination say why no broker answers.
+    // The rows of the destination say why no broker responds.
     let Ok(connection) = destination.controller().await else {
         return;
     };

@@ -2,16 +2,16 @@
 
 use super::permissions::{ALTER, ALTER_CONFIGS, Operation, lacks};
 use super::report::CheckReport;
-use crate::cli::survey::{Obstacle, Pair, Reached};
+use crate::cli::survey::{Connected, Pair, SurveyError};
 use crate::config::Mirror;
 use crate::kafka::cluster::Side;
 
-/// What is copied.
+/// ACLs or quotas.
 struct Kind {
     check: &'static str,
     /// The right that changes need at the destination.
     right: Operation,
-    /// What truemirror cannot do without that right.
+    /// The change that needs this right.
     change: &'static str,
     /// Why a cluster has none, and the remedy.
     none: [&'static str; 2],
@@ -45,9 +45,11 @@ pub(super) async fn acls(pair: &Pair<'_>, report: &mut CheckReport) {
     }
     let there = source.acls().await.map(|rules| {
         let rules = rules?;
-        let meant = rules.iter().filter(|rule| mirror.acls.matches(rule));
-        let (meant, all) = (meant.count(), rules.len());
-        Some(format!("{meant} of {all} ACLs match mirror.acls.include"))
+        let acl_resource = rules.iter().filter(|rule| mirror.acls.matches(rule));
+        let (acl_resource, all) = (acl_resource.count(), rules.len());
+        Some(format!(
+            "{acl_resource} of {all} ACLs match mirror.acls.include"
+        ))
     });
     let here = destination.acls().await;
     let here = here.map(|rules| rules.map(|_| "truemirror can change ACLs".to_owned()));
@@ -61,12 +63,12 @@ pub(super) async fn quotas(pair: &Pair<'_>, report: &mut CheckReport) {
     if !mirror.quotas.sync {
         return;
     }
-    for (reached, more) in [(source, ""), (destination, ", truemirror can change them")] {
-        let found = reached.quotas().await.map(|quotas| {
+    for (connected, more) in [(source, ""), (destination, ", truemirror can change them")] {
+        let found = connected.quotas().await.map(|quotas| {
             let count = quotas?.len();
             Some(format!("{count} users and clients have quotas{more}"))
         });
-        QUOTAS.row(mirror, reached, found, report).await;
+        QUOTAS.row(mirror, connected, found, report).await;
     }
 }
 
@@ -75,32 +77,32 @@ impl Kind {
     async fn row(
         &self,
         mirror: &Mirror,
-        reached: &Reached,
-        found: Result<Option<String>, Obstacle>,
+        connected: &Connected,
+        found: Result<Option<String>, SurveyError>,
         report: &mut CheckReport,
     ) {
-        let (check, label, side) = (self.check, &mirror.name, reached.cluster.side());
+        let (check, label, side) = (self.check, &mirror.name, connected.cluster.side());
         let found = match found {
             Ok(Some(found)) => format!("{side}: {found}"),
             Ok(None) => {
                 let [found, remedy] = self.none;
                 return report.warn(check, label, format!("{side}: {found}"), remedy);
             }
-            Err(obstacle) => return report.refused(check, label, side, obstacle),
+            Err(error) => return report.refused(check, label, side, error),
         };
         if side == Side::Destination {
-            match reached.rights().await {
+            match connected.rights().await {
                 Ok(rights) if lacks(rights, self.right) => {
                     let (right, _) = self.right;
                     let found = format!(
                         "{side}: {right} on the cluster is missing, truemirror cannot {}",
                         self.change
                     );
-                    let remedy = reached.tools.grant(&[right], &["--cluster"]);
+                    let remedy = connected.tools.grant(&[right], &["--cluster"]);
                     return report.fail(check, label, found, remedy);
                 }
                 Ok(_) => {}
-                Err(obstacle) => return report.refused(check, label, side, obstacle),
+                Err(error) => return report.refused(check, label, side, error),
             }
         }
         report.ok(check, label, found);
