@@ -39,7 +39,7 @@ use crate::metrics::Metrics;
 use crate::security::{FileFault, TlsServer, Told, Users};
 use crate::server::{self, Forecasts, ListenerOptions, ListenerSecurity, MirrorService};
 use crate::sync::topics::TopicsError;
-use crate::wire::mirror_rpc::{MirrorMember, RemovalQuery};
+use crate::wire::mirror_rpc::MirrorMember;
 
 /// Why the daemon could not start or did not end well.
 #[derive(Debug, thiserror::Error)]
@@ -76,7 +76,7 @@ pub enum AppError {
         mirror: String,
         /// The cluster.
         side: Side,
-        /// The fault.
+        /// The cause.
         source: BadAddress,
     },
     /// The configuration of a mirror is wrong.
@@ -84,7 +84,7 @@ pub enum AppError {
     Topics {
         /// The mirror.
         mirror: String,
-        /// The fault.
+        /// The cause.
         source: TopicsError,
     },
     /// The process is not a member of the group.
@@ -155,11 +155,7 @@ pub async fn run(config: Config, path: &Path) -> Result<(), AppError> {
         metrics: metrics.clone(),
         configs,
     };
-    let reloading = reload.run(stop.clone());
-    parts.spawn(async move {
-        reloading.await;
-        Ok(())
-    });
+    parts.spawn(reload.run(stop.clone()).map(Ok));
     let sources = http::Sources {
         peers: view.peers(to_peers),
         refresh: view.refresh(&metrics),
@@ -169,11 +165,7 @@ pub async fn run(config: Config, path: &Path) -> Result<(), AppError> {
     };
     let access = http_access(&config.http, &sources.metrics)?;
     let http_stop = CancellationToken::new();
-    let http_stopped = http_stop.clone();
-    parts.spawn(async move {
-        http::serve(listener, sources, access, http_stopped).await;
-        Ok(())
-    });
+    parts.spawn(http::serve(listener, sources, access, http_stop.clone()).map(Ok));
     info!(
         version = env!("CARGO_PKG_VERSION"),
         mirrors = config.mirrors.len(),
@@ -231,7 +223,7 @@ impl Daemon {
         let connection = &config.destination.connection;
         let secured = |security, whose| secured(security, whose, connection, metrics);
         let to_destination = secured(&config.destination.security, "destination");
-        let house = House {
+        let context = Context {
             config,
             metrics,
             to_destination: &to_destination,
@@ -245,9 +237,9 @@ impl Daemon {
             .collect();
         let identity = identity(config, &peers);
         let (wanted, work) = watch::channel(None);
-        let group = start_member(&house, identity.clone(), work, &mut parts)?;
+        let group = start_member(&context, identity.clone(), work, &mut parts)?;
         let (states, cluster) =
-            start_coordinators(&house, &identity, &group, compared.clone(), &mut parts)?;
+            start_coordinators(&context, &identity, &group, compared.clone(), &mut parts)?;
         let shared = Shared {
             metrics: metrics.clone(),
             to_destination: to_destination.clone(),
@@ -264,18 +256,11 @@ impl Daemon {
             group: group.clone(),
             wanted,
         };
-        let sharing = sharing.run(stop.clone());
-        parts.spawn(async move {
-            sharing.await;
-            Ok(())
-        });
+        parts.spawn(sharing.run(stop.clone()).map(Ok));
         let views = mirrors.views();
         let (configs, reloaded) = mpsc::channel(1);
         parts.spawn(mirrors.run(reloaded));
-        let started_at_seconds = host::wall_clock()
-            .duration_since(UNIX_EPOCH)
-            .ok()
-            .map(|since| since.as_secs());
+        let started_at_seconds = u64::try_from(wall_clock_ms() / 1_000).ok();
         let view = View {
             mirrors: views.clone(),
             this: identity.clone(),
@@ -295,11 +280,8 @@ impl Daemon {
             security,
             stop.clone(),
         );
-        parts.spawn(async move {
-            listening.await;
-            Ok(())
-        });
-        let to_peers = house.to_peers;
+        parts.spawn(listening.map(Ok));
+        let to_peers = context.to_peers;
         Ok(Self {
             parts,
             stop,
@@ -324,20 +306,27 @@ async fn drain(
             return outcome;
         };
         let ended = ended.map_err(AppError::Part).flatten();
-        if outcome.is_ok() {
-            outcome = ended;
-        }
+        outcome = outcome.and(ended);
     }
 }
 
 /// Shared by all parts of the process.
-struct House<'a> {
+struct Context<'a> {
     config: &'a Config,
     metrics: &'a Metrics,
     /// TLS and login at the destination. Shared, so that all connections count failed logins together.
     to_destination: &'a Secured,
     to_peers: Secured,
     stop: &'a CancellationToken,
+}
+
+impl Context<'_> {
+    /// A new handle on the destination for a part that belongs to no mirror.
+    fn destination(&self) -> Result<Cluster, AppError> {
+        let (config, secured) = (self.config, self.to_destination);
+        let servers = &config.destination.bootstrap_servers;
+        cluster(config, "", Side::Destination, servers, secured)
+    }
 }
 
 /// TLS and login of connections. `whose` names them in logs and metrics.
@@ -348,11 +337,11 @@ fn secured(
     metrics: &Metrics,
 ) -> Secured {
     let limit = connection.connect_timeout;
-    Secured::new(security, whose, limit, certificate_told(metrics, whose))
+    Secured::new(security, whose, limit, expiry_observer(metrics, whose))
 }
 
 /// Sets the expiry metric of our own certificate.
-fn certificate_told(metrics: &Metrics, whose: &str) -> Told {
+fn expiry_observer(metrics: &Metrics, whose: &str) -> Told {
     let (gauges, whose) = (
         metrics.certificate_expiry_timestamp_seconds.clone(),
         whose.to_owned(),
@@ -365,7 +354,7 @@ fn listener_security(config: &Listener, metrics: &Metrics) -> Result<ListenerSec
     let tls = config
         .tls
         .as_ref()
-        .map(|tls| TlsServer::new("listener", tls, certificate_told(metrics, "listener")));
+        .map(|tls| TlsServer::new("listener", tls, expiry_observer(metrics, "listener")));
     let users = config.users_file.as_deref().map(Users::open);
     Ok(ListenerSecurity {
         tls: tls.transpose().map_err(AppError::Files)?,
@@ -378,7 +367,7 @@ fn http_access(config: &Http, metrics: &Metrics) -> Result<http::Access, AppErro
     let tls = config
         .tls
         .as_ref()
-        .map(|tls| TlsServer::new("http endpoint", tls, certificate_told(metrics, "http")));
+        .map(|tls| TlsServer::new("http endpoint", tls, expiry_observer(metrics, "http")));
     let token = config.token.as_ref().map(http::BearerToken::new);
     Ok(http::Access {
         tls: tls.transpose().map_err(AppError::Files)?,
@@ -412,26 +401,11 @@ fn service(
     status: http::StatusSource,
 ) -> MirrorService {
     let sources = Arc::new(MirrorViews(views.clone()));
-    let forecasts = {
-        let views = views.clone();
-        Forecasts::new(move |mirror| {
-            let views = views.borrow();
-            let view = views.iter().find(|view| *view.configured.name == *mirror)?;
-            let forecaster = view.forecaster.clone();
-            Some(async move { forecaster.forecast().await }.boxed())
-        })
-    };
-    let removals = {
-        let views = views.clone();
-        move |query: RemovalQuery| {
-            let views = views.borrow();
-            let view = views
-                .iter()
-                .find(|view| view.configured.name == query.mirror_name)?;
-            let previews = view.previews.clone();
-            Some(async move { previews.answer(&query).await }.boxed())
-        }
-    };
+    let forecasters = Arc::clone(&sources);
+    let forecasts = Forecasts::new(move |mirror| {
+        let forecaster = forecasters.of(mirror)?.forecaster;
+        Some(async move { forecaster.forecast().await }.boxed())
+    });
     let mirrors = move || {
         let views = views.borrow();
         views.iter().map(|view| view.configured.clone()).collect()
@@ -452,7 +426,6 @@ fn service(
         forecasts,
     )
     .with_sources(sources)
-    .with_removals(Arc::new(removals))
 }
 
 fn member(one: &Identity) -> MirrorMember {
@@ -509,30 +482,23 @@ fn state_topic(config: &Config) -> StateTopic {
 
 /// Joins the consumer group of the truemirror processes.
 fn start_member(
-    house: &House<'_>,
+    context: &Context<'_>,
     identity: Identity,
     work: watch::Receiver<Wanted>,
     parts: &mut JoinSet<Result<(), AppError>>,
 ) -> Result<GroupHandle, AppError> {
-    let House {
-        config,
-        to_destination,
-        stop,
-        ..
-    } = *house;
-    let servers = &config.destination.bootstrap_servers;
-    let cluster = cluster(config, "", Side::Destination, servers, to_destination)?;
+    let (config, cluster) = (context.config, context.destination()?);
     let options = GroupOptions {
         session_timeout: config.group.session_timeout,
         state_topic: StateTopicName(config.state.topic.as_str().into()),
-        peers: house.to_peers.clone(),
+        peers: context.to_peers.clone(),
         ..GroupOptions::new(&config.group.id, identity)
     };
     let (member, group) = GroupMember::new(cluster.clone(), options, work);
     let (state, mirrors) = (&config.state, config.mirrors.iter());
     let mirrors = mirrors.map(|mirror| mirror.name.as_str());
     group.set_offer(Offer::new(&state.topic, state.partitions, mirrors));
-    let stop = stop.clone();
+    let stop = context.stop.clone();
     parts.spawn(async move {
         let outcome = member.run(&stop).await;
         cluster.close().await;
@@ -543,21 +509,13 @@ fn start_member(
 
 /// Starts the coordinators of the state topic.
 fn start_coordinators(
-    house: &House<'_>,
+    context: &Context<'_>,
     identity: &Identity,
     group: &GroupHandle,
     created_after: Vec<CancellationToken>,
     parts: &mut JoinSet<Result<(), AppError>>,
 ) -> Result<(Handle, Cluster), AppError> {
-    let House {
-        config,
-        metrics,
-        to_destination,
-        stop,
-        ..
-    } = *house;
-    let servers = &config.destination.bootstrap_servers;
-    let cluster = cluster(config, "", Side::Destination, servers, to_destination)?;
+    let (config, cluster) = (context.config, context.destination()?);
     let (coordinators, handle) = Coordinators::new(CoordinatorParts {
         cluster: cluster.clone(),
         topic: state_topic(config),
@@ -567,11 +525,11 @@ fn start_coordinators(
         incarnation: format!("{:016x}", random::<u64>()).into(),
         address: identity.advertised.to_string().into(),
         request_timeout: config.destination.connection.request_timeout,
-        to_peers: house.to_peers.clone(),
+        to_peers: context.to_peers.clone(),
         wall_clock_ms,
-        metrics: metrics.clone(),
+        metrics: context.metrics.clone(),
     });
-    let stop = stop.clone();
+    let stop = context.stop.clone();
     let closed = cluster.clone();
     parts.spawn(async move {
         coordinators.run(stop).await;

@@ -35,10 +35,10 @@ use crate::sync::forecast::Forecaster;
 use crate::sync::jobs::Jobs;
 use crate::sync::listing::Lister;
 use crate::sync::removals::Previews;
-use crate::wire::mirror_rpc::DescribeClusterMirrorsRequest;
+use crate::wire::mirror_rpc::{DescribeClusterMirrorsRequest, MirrorRemovals, RemovalQuery};
 
-/// Time limit for the connection to another process, and for its answer. The status page waits meanwhile.
-const PEER_PATIENCE: Duration = Duration::from_secs(3);
+/// Time limit for the connection to another process, and for its response. The status page waits meanwhile.
+const PEER_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The data of one mirror.
 #[derive(Clone)]
@@ -70,7 +70,7 @@ impl MirrorView {
 pub(super) struct MirrorViews(pub(super) watch::Receiver<Arc<[MirrorView]>>);
 
 impl MirrorViews {
-    fn of(&self, mirror: &str) -> Option<MirrorView> {
+    pub(super) fn of(&self, mirror: &str) -> Option<MirrorView> {
         let views = self.0.borrow();
         let view = views.iter().find(|view| *view.configured.name == *mirror);
         view.cloned()
@@ -81,6 +81,11 @@ impl Sources for MirrorViews {
     fn list(&self, mirror: &str) -> Option<BoxFuture<'static, Listing>> {
         let lister = self.of(mirror)?.lister;
         Some(async move { lister.list().await }.boxed())
+    }
+
+    fn removals(&self, query: RemovalQuery) -> Option<BoxFuture<'static, MirrorRemovals>> {
+        let previews = self.of(&query.mirror_name)?.previews;
+        Some(async move { previews.answer(&query).await }.boxed())
     }
 
     fn copy_configs(&self, mirror: &str, topics: BTreeSet<Arc<str>>) -> BoxFuture<'static, ()> {
@@ -190,7 +195,7 @@ impl View {
             .unwrap_or_default()
     }
 
-    /// Asks all other processes at each request.
+    /// Describes the mirrors at all other processes, at each request.
     pub(super) fn peers(&self, secured: Secured) -> http::PeersSource {
         // Not the connections of the coordinator: a missed deadline closes a connection, with the state changes on it.
         let (view, peers) = (self.clone(), Arc::new(Peers::new(secured)));
@@ -200,8 +205,8 @@ impl View {
                 .members
                 .iter()
                 .filter(|one| one.sidecar_id != view.this.sidecar_id);
-            let asked = others.map(|one| describe(Arc::clone(&peers), one.clone()));
-            Box::pin(join_all(asked))
+            let requests = others.map(|one| describe(Arc::clone(&peers), one.clone()));
+            Box::pin(join_all(requests))
         })
     }
 
@@ -258,17 +263,14 @@ impl View {
     }
 }
 
-async fn describe(peers: Arc<Peers>, member: Identity) -> http::PeerAnswer {
+async fn describe(peers: Arc<Peers>, member: Identity) -> http::PeerResponse {
     let request = DescribeClusterMirrorsRequest::default();
-    let mirrors = match peers
-        .call(&member.advertised, &request, PEER_PATIENCE)
-        .await
-    {
-        Ok(answer) if answer.error_code.is_none() => Ok(answer.mirrors),
-        Ok(answer) => Err(answer.error_code.to_string()),
+    let mirrors = match peers.call(&member.advertised, &request, PEER_TIMEOUT).await {
+        Ok(response) if response.error_code.is_none() => Ok(response.mirrors),
+        Ok(response) => Err(response.error_code.to_string()),
         Err(error) => Err(chain(&error).to_string()),
     };
-    http::PeerAnswer {
+    http::PeerResponse {
         sidecar: member.sidecar_id,
         mirrors,
     }
@@ -276,18 +278,12 @@ async fn describe(peers: Arc<Peers>, member: Identity) -> http::PeerAnswer {
 
 /// The destination counts as reachable if any mirror reaches it.
 fn destination_view(mirrors: &[MirrorView]) -> ContactView {
-    let mut views: Vec<ContactView> = mirrors
-        .iter()
-        .map(|mirror| mirror.destination_contact.view())
-        .collect();
-    views.sort_by_key(|view| {
-        (
-            !view.reachable,
-            view.since_last_answer.is_none(),
-            view.since_last_answer,
-        )
+    let views = mirrors.iter().map(|one| one.destination_contact.view());
+    let best = views.min_by_key(|view| {
+        let since = view.since_last_answer;
+        (!view.reachable, since.is_none(), since)
     });
-    views.into_iter().next().unwrap_or_default()
+    best.unwrap_or_default()
 }
 
 /// The leader of the group assigns no work, not even the state topic, before it knows the topics of all mirrors.
@@ -444,7 +440,7 @@ mod tests {
     }
 
     #[test]
-    fn brokers_without_a_sidecar_count_only_where_sidecars_say_where_they_stand() {
+    fn brokers_without_a_sidecar_count_only_if_a_member_has_a_broker_id() {
         let brokers = BTreeSet::from([1, 2, 3].map(BrokerId));
         for (members, wanted) in [
             (vec![], 0),
@@ -464,11 +460,14 @@ mod tests {
     }
 
     #[test]
-    fn a_leader_that_does_not_know_what_there_is_to_do_is_not_ready() {
+    fn a_leader_that_does_not_know_the_topics_is_not_ready() {
         let mirrors = [("a", true), ("b", false)];
         for (leads, known, said) in [(true, 2, true), (true, 1, false), (false, 2, false)] {
-            let words = unknown_work(leads, mirrors.into_iter().take(known));
-            assert_eq!(words.is_some_and(|words| words.contains("mirror b")), said);
+            let message = unknown_work(leads, mirrors.into_iter().take(known));
+            assert_eq!(
+                message.is_some_and(|message| message.contains("mirror b")),
+                said
+            );
         }
     }
 

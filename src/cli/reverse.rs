@@ -1,11 +1,11 @@
-//! `truemirror reverse`: prints the configuration for the way back after a failover. Must not ask a cluster: `check` does.
+//! `truemirror reverse`: prints the configuration for the way back after a failover. Must not send requests: `check` does.
 
 use clap::Args;
 use toml::{Table, Value};
 
 use super::ConfigArgs;
 use super::mirrors::{NotOneMirror, only};
-use super::tables::{Marks, written};
+use super::tables::{Marks, mirror_table, written};
 use crate::config::{Config, ConfigErrors};
 
 /// Arguments of `reverse`.
@@ -22,7 +22,7 @@ pub struct ReverseArgs {
 /// Why there is no configuration for the way back.
 #[derive(Debug, thiserror::Error)]
 pub enum ReverseError {
-    /// The configuration has faults.
+    /// The configuration has errors.
     #[error(transparent)]
     Config(#[from] ConfigErrors),
     /// Not one mirror.
@@ -83,12 +83,9 @@ pub fn reverse(args: &ReverseArgs) -> Result<String, ReverseError> {
 }
 
 fn reversed(tables: &Table, name: &str) -> String {
+    let mut mirror = mirror_table(tables, name);
     let mut tables = tables.clone();
-    let mirrors = tables.remove("mirror");
-    let mirrors = mirrors.as_ref().and_then(Value::as_array);
-    let named = |mirror: &&Table| mirror.get("name").and_then(Value::as_str) == Some(name);
-    let found = mirrors.into_iter().flatten().filter_map(Value::as_table);
-    let mut mirror = found.clone().find(named).cloned().unwrap_or_default();
+    tables.remove("mirror");
     let mut source = taken(&mut mirror, "source");
     let mut destination = taken(&mut tables, "destination");
     // The id and the controllers of a cluster belong to its own side.
@@ -179,7 +176,7 @@ on_gap = "fail"
 "#;
 
     #[test]
-    fn both_clusters_change_places_and_the_result_is_a_configuration() {
+    fn the_clusters_are_swapped_and_the_result_loads() {
         let there: Table = toml::from_str(FORTH).unwrap();
         let text = reversed(&there, "eu-to-us");
         let config = Config::parse("back", &text).unwrap_or_else(|error| panic!("{error}\n{text}"));

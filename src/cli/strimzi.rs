@@ -7,13 +7,12 @@ use std::sync::Arc;
 use clap::Args;
 
 use super::ConfigArgs;
-use super::mirrors::{UnknownMirror, selected};
-use super::survey::{self, Reached, reach};
+use super::mirrors::{Endpoint, UnknownMirror, selected};
+use super::survey::{self, Connected, connect};
 use crate::config::{Config, Mirror};
 use crate::domain::error_chain::chain;
 use crate::domain::topics::desired::{Values, Wanted};
 use crate::kafka::admin::{describe_configs, topic_configs};
-use crate::kafka::cluster::Side;
 
 /// Topics of one DescribeConfigs.
 const DESCRIBED_AT_ONCE: usize = 100;
@@ -49,10 +48,8 @@ pub enum StrimziError {
 /// See [`StrimziError`].
 pub async fn strimzi(config: &Config, args: &StrimziArgs) -> Result<String, StrimziError> {
     let mirrors = selected(config, args.mirror.as_deref())?;
-    let here = &config.destination;
-    let (servers, security) = (&here.bootstrap_servers, &here.security);
-    let destination = reach(Side::Destination, servers, security, &here.connection).await;
-    let destination = destination.map_err(|obstacle| StrimziError::Destination(obstacle.found))?;
+    let destination = connect(Endpoint::destination(config)).await;
+    let destination = destination.map_err(|error| StrimziError::Destination(error.found))?;
     let topics = stopped_configs(config, &mirrors, &destination).await;
     destination.cluster.close().await;
     let topics = topics.map_err(StrimziError::Destination)?.into_iter();
@@ -64,10 +61,10 @@ pub async fn strimzi(config: &Config, args: &StrimziArgs) -> Result<String, Stri
 async fn stopped_configs(
     config: &Config,
     mirrors: &[&Mirror],
-    destination: &Reached,
+    destination: &Connected,
 ) -> Result<BTreeMap<Arc<str>, Values>, String> {
     let states = survey::state::read(&config.state, destination).await;
-    let states = states.map_err(|obstacle| format!("{}: {obstacle}", config.state.topic))?;
+    let states = states.map_err(|error| format!("{}: {error}", config.state.topic))?;
     let mut restored: BTreeMap<Arc<str>, Vec<Wanted>> = BTreeMap::new();
     for mirror in mirrors {
         for topic in states.topics(&mirror.name.as_str().into()).into_keys() {

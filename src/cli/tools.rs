@@ -48,6 +48,17 @@ impl Tools {
         command
     }
 
+    /// The command that grants operations on several resources. `kind` is `--topic` or `--group`.
+    pub(super) fn grant_each(
+        &self,
+        operations: &[&str],
+        kind: &str,
+        names: &[impl AsRef<str>],
+    ) -> String {
+        let resources = names.iter().flat_map(|name| [kind, name.as_ref()]);
+        self.grant(operations, &resources.collect::<Vec<_>>())
+    }
+
     /// The command that removes the ACL of `read_only = "acl"` from a topic.
     pub(super) fn allow_writes(&self, topic: &str) -> String {
         let command = self.command("kafka-acls.sh");
@@ -72,7 +83,7 @@ mod tests {
     use crate::config::{Login, Sasl, SecretSource};
 
     #[test]
-    fn commands_name_who_we_are_to_the_cluster() {
+    fn commands_name_our_principal() {
         let server = "b:9092".parse::<Address>().unwrap();
         let tools = |security: &Security| Tools::new(std::slice::from_ref(&server), security);
         assert_eq!(

@@ -1,4 +1,4 @@
-//! Checks the connections to one cluster: bootstrap servers, brokers and their API versions. Must not look at topics.
+//! Checks the connections to one cluster: bootstrap servers, brokers and their API versions. Must not check topics.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -12,10 +12,10 @@ use kafka_protocol::messages::{
 use tokio_util::task::TaskTracker;
 
 use super::report::{CheckReport, some};
-use crate::cli::survey::{self, Reached};
-use crate::config::{self, Security};
+use crate::cli::mirrors::Endpoint;
+use crate::cli::survey::{self, Connected};
+use crate::config;
 use crate::domain::error_chain::chain;
-use crate::domain::types::BrokerId;
 use crate::kafka::cluster::{Side, cluster_id_of};
 use crate::kafka::connect::{Address, ConnectError};
 use crate::kafka::connection::{Connection, ConnectionOptions, UnsupportedVersion};
@@ -32,8 +32,7 @@ use crate::wire::api::txn_markers::WriteTxnMarkersRequest;
 use crate::wire::schema::Request;
 
 /// An API that truemirror uses.
-pub(super) struct Need {
-    api: &'static str,
+struct Need {
     version: fn(&Connection) -> Result<i16, UnsupportedVersion>,
     /// The effect if a broker lacks the API; `None` if truemirror cannot work without it.
     without: Option<&'static str>,
@@ -41,13 +40,12 @@ pub(super) struct Need {
 
 const fn need<R: Request>() -> Need {
     Need {
-        api: R::NAME,
         version: Connection::version_of::<R>,
         without: None,
     }
 }
 
-const fn wish<R: Request>(without: &'static str) -> Need {
+const fn optional<R: Request>(without: &'static str) -> Need {
     Need {
         without: Some(without),
         ..need::<R>()
@@ -56,62 +54,52 @@ const fn wish<R: Request>(without: &'static str) -> Need {
 
 const NO_GROUPS: &str = "offsets of consumer groups are not synced";
 
-pub(super) const fn source_needs() -> [Need; 7] {
-    [
-        need::<MetadataRequest>(),
-        need::<FetchRequest>(),
-        need::<ListOffsetsRequest>(),
-        need::<DescribeConfigsRequest>(),
-        wish::<DescribeProducersRequest>(
-            "truemirror cannot name a transaction that stays open and blocks its partitions",
-        ),
-        wish::<ListGroupsRequest>(NO_GROUPS),
-        wish::<OffsetFetchRequest>(NO_GROUPS),
-    ]
-}
+const SOURCE_NEEDS: &[Need] = &[
+    need::<MetadataRequest>(),
+    need::<FetchRequest>(),
+    need::<ListOffsetsRequest>(),
+    need::<DescribeConfigsRequest>(),
+    optional::<DescribeProducersRequest>(
+        "truemirror cannot name a transaction that stays open and blocks its partitions",
+    ),
+    optional::<ListGroupsRequest>(NO_GROUPS),
+    optional::<OffsetFetchRequest>(NO_GROUPS),
+];
 
-pub(super) const fn destination_needs() -> [Need; 18] {
-    [
-        need::<MetadataRequest>(),
-        need::<ProduceRequest>(),
-        need::<FetchRequest>(),
-        need::<ListOffsetsRequest>(),
-        need::<DescribeProducersRequest>(),
-        need::<WriteTxnMarkersRequest>(),
-        need::<DeleteRecordsRequest>(),
-        need::<CreateTopicsRequest>(),
-        need::<CreatePartitionsRequest>(),
-        need::<DescribeConfigsRequest>(),
-        need::<IncrementalAlterConfigsRequest>(),
-        need::<FindCoordinatorRequest>(),
-        need::<JoinGroupRequest>(),
-        need::<SyncGroupRequest>(),
-        need::<HeartbeatRequest>(),
-        wish::<LeaveGroupRequest>(
-            "other processes take over the work of a removed process only after group.session_timeout",
-        ),
-        wish::<OffsetFetchRequest>(NO_GROUPS),
-        wish::<OffsetCommitRequest>(NO_GROUPS),
-    ]
-}
+const DESTINATION_NEEDS: &[Need] = &[
+    need::<MetadataRequest>(),
+    need::<ProduceRequest>(),
+    need::<FetchRequest>(),
+    need::<ListOffsetsRequest>(),
+    need::<DescribeProducersRequest>(),
+    need::<WriteTxnMarkersRequest>(),
+    need::<DeleteRecordsRequest>(),
+    need::<CreateTopicsRequest>(),
+    need::<CreatePartitionsRequest>(),
+    need::<DescribeConfigsRequest>(),
+    need::<IncrementalAlterConfigsRequest>(),
+    need::<FindCoordinatorRequest>(),
+    need::<JoinGroupRequest>(),
+    need::<SyncGroupRequest>(),
+    need::<HeartbeatRequest>(),
+    optional::<LeaveGroupRequest>(
+        "other processes take over the work of a removed process only after group.session_timeout",
+    ),
+    optional::<OffsetFetchRequest>(NO_GROUPS),
+    optional::<OffsetCommitRequest>(NO_GROUPS),
+];
 
-/// Checks one cluster; `None` if no bootstrap server answers.
-pub(super) async fn reach(
-    side: Side,
+/// Checks one cluster; `None` if no bootstrap server responds.
+pub(super) async fn connect(
+    endpoint: Endpoint<'_>,
     label: &str,
-    servers: &[Address],
-    security: &Security,
-    connection: &config::Connection,
-    needs: &[Need],
     report: &mut CheckReport,
-) -> Option<Reached> {
-    let secured = Secured::for_command(security, &side.to_string(), connection.connect_timeout);
-    let tried = join_all(
-        servers
-            .iter()
-            .map(|server| knock(server, &secured, connection)),
-    )
-    .await;
+) -> Option<Connected> {
+    let (side, servers, secured) = (endpoint.side, endpoint.servers, endpoint.secured());
+    let probes = servers
+        .iter()
+        .map(|server| probe(server, &secured, endpoint.connection));
+    let tried = join_all(probes).await;
     let any = tried.iter().any(Result::is_ok);
     let check = format!("{side} bootstrap server");
     for (server, outcome) in servers.iter().zip(&tried) {
@@ -129,14 +117,14 @@ pub(super) async fn reach(
     }
 
     let check = format!("{side} brokers");
-    let reached = match survey::reach(side, servers, security, connection).await {
-        Ok(reached) => reached,
-        Err(obstacle) => {
-            report.fail(&check, label, obstacle.found, obstacle.remedy);
+    let connected = match survey::connect(endpoint).await {
+        Ok(connected) => connected,
+        Err(error) => {
+            report.fail(&check, label, error.found, error.remedy);
             return None;
         }
     };
-    let metadata = &reached.metadata;
+    let metadata = &connected.metadata;
     let ids = servers.iter().zip(tried);
     let ids = ids.filter_map(|(server, outcome)| Some((server, outcome.ok()??)));
     for (server, found) in ids.filter(|(_, found)| metadata.cluster_id.as_ref() != Some(found)) {
@@ -150,22 +138,22 @@ pub(super) async fn reach(
             "name only servers of one cluster in bootstrap_servers",
         );
     }
-    every_broker(&reached, &check, label, report);
-    versions(&reached.brokers, needs, side, label, report);
-    Some(reached)
+    every_broker(&connected, &check, label, report);
+    versions(&connected, label, report);
+    Some(connected)
 }
 
 fn found_at(server: &Address, error: &ConnectError) -> String {
-    let words = chain(error).to_string();
-    if words.starts_with(&server.to_string()) {
-        words
+    let message = chain(error).to_string();
+    if message.starts_with(&server.to_string()) {
+        message
     } else {
-        format!("{server}: {words}")
+        format!("{server}: {message}")
     }
 }
 
 /// Connects to one address and returns the cluster id, if the broker gives it.
-async fn knock(
+async fn probe(
     server: &Address,
     secured: &Secured,
     connection: &config::Connection,
@@ -216,11 +204,11 @@ fn remedy(error: &ConnectError) -> &'static str {
     }
 }
 
-fn every_broker(reached: &Reached, check: &str, label: &str, report: &mut CheckReport) {
-    let all = reached.metadata.brokers.iter();
+fn every_broker(connected: &Connected, check: &str, label: &str, report: &mut CheckReport) {
+    let all = connected.metadata.brokers.iter();
     let all = all.map(|(id, node)| (id, format!("{id} at {}", node.address)));
     let names: BTreeMap<_, _> = all.collect();
-    for (id, error) in &reached.silent {
+    for (id, error) in &connected.silent {
         let name = names.get(id).map_or("", |name| name);
         report.fail(
             check,
@@ -232,23 +220,22 @@ fn every_broker(reached: &Reached, check: &str, label: &str, report: &mut CheckR
             ),
         );
     }
-    if reached.silent.is_empty() && !names.is_empty() {
+    if connected.silent.is_empty() && !names.is_empty() {
         let names: Vec<&String> = names.values().collect();
         let found = format!("{0} of {0} reachable: {1}", names.len(), some(&names));
         report.ok(check, label, found);
     }
 }
 
-fn versions(
-    brokers: &[(BrokerId, Connection)],
-    needs: &[Need],
-    side: Side,
-    label: &str,
-    report: &mut CheckReport,
-) {
+fn versions(connected: &Connected, label: &str, report: &mut CheckReport) {
+    let side = connected.cluster.side();
+    let needs = match side {
+        Side::Source => SOURCE_NEEDS,
+        Side::Destination => DESTINATION_NEEDS,
+    };
     let check = format!("{side} versions");
     let mut complete = true;
-    for (id, connection) in brokers {
+    for (id, connection) in &connected.brokers {
         for need in needs {
             let Err(error) = (need.version)(connection) else {
                 continue;
@@ -271,12 +258,8 @@ fn versions(
             }
         }
     }
-    if complete && !brokers.is_empty() {
-        let apis: Vec<&str> = needs.iter().map(|need| need.api).collect();
-        report.ok(
-            &check,
-            label,
-            format!("all {} APIs are supported", apis.len()),
-        );
+    if complete && !connected.brokers.is_empty() {
+        let found = format!("all {} APIs are supported", needs.len());
+        report.ok(&check, label, found);
     }
 }

@@ -1,14 +1,14 @@
 //! `truemirror check`: tests a configuration and prints a table of findings and remedies. Must not change a cluster, nor need the
 //! daemon.
 
+mod acls_and_quotas;
 mod clusters;
-mod copied;
+mod divergence;
 mod group;
 mod groups;
 mod ports;
 mod prefix;
 mod read_only;
-mod repair;
 mod report;
 mod state;
 mod takeover;
@@ -17,16 +17,16 @@ mod topics;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use self::clusters::{destination_needs, reach, source_needs};
+use self::clusters::connect;
 pub use self::report::{CheckReport, Row, Verdict};
+use super::mirrors::Endpoint;
 use super::plan::{self, Action};
-use super::survey::topics::{MirrorTopics, look};
-use super::survey::{self, Pair, Reached};
+use super::survey::topics::{MirrorTopics, plan_topics};
+use super::survey::{self, Connected, Pair};
 use crate::config::{Config, Mirror};
 use crate::coordinator::ReadModel;
 use crate::domain::error_chain::chain;
 use crate::kafka::admin::describe_broker_configs;
-use crate::kafka::cluster::Side;
 use crate::kafka::permissions;
 
 /// Checks everything that the daemon needs. A silent cluster takes at most a few times `connect_timeout` and `request_timeout`.
@@ -35,18 +35,7 @@ pub async fn check(config: &Config) -> CheckReport {
     let mirrors = config.mirrors.len();
     report.ok("configuration", "all", format!("mirrors: {mirrors}"));
     ports::check(config, &mut report);
-    let connection = &config.destination.connection;
-    let servers = &config.destination.bootstrap_servers;
-    let destination = reach(
-        Side::Destination,
-        "destination",
-        servers,
-        &config.destination.security,
-        connection,
-        &destination_needs(),
-        &mut report,
-    )
-    .await;
+    let destination = connect(Endpoint::destination(config), "destination", &mut report).await;
     let mut states = ReadModel::default();
     if let Some(destination) = &destination {
         broker_configs(config, destination, &mut report).await;
@@ -81,22 +70,18 @@ pub async fn check(config: &Config) -> CheckReport {
 async fn check_mirror(
     config: &Config,
     mirror: &Mirror,
-    there: Option<(&Reached, &ReadModel)>,
+    there: Option<(&Connected, &ReadModel)>,
     taken: &mut BTreeMap<Arc<str>, Arc<str>>,
     report: &mut CheckReport,
 ) {
-    let source = reach(
-        Side::Source,
-        &mirror.name,
-        &mirror.source.bootstrap_servers,
-        &mirror.source.security,
-        &config.destination.connection,
-        &source_needs(),
-        report,
-    )
-    .await;
+    let source = connect(Endpoint::source(config, mirror), &mirror.name, report).await;
     let Some(source) = source else { return };
-    identity(mirror, &source, there.map(|(reached, _)| reached), report);
+    identity(
+        mirror,
+        &source,
+        there.map(|(connected, _)| connected),
+        report,
+    );
     if let Some((destination, states)) = there {
         let pair = Pair {
             config,
@@ -105,17 +90,17 @@ async fn check_mirror(
             destination,
             states,
         };
-        let planned = look(&pair, taken).await;
+        let planned = plan_topics(&pair, taken).await;
         topics::check(&pair, &planned, report).await;
         for row in plan::unselected::rows(&pair) {
             let found = format!("{}: {}", row.name, row.remark);
             report.warn("unselected topic", &row.mirror, found, SEE_FOUND);
         }
-        groups::check(mirror, &source, destination, report).await;
-        copied::acls(mirror, &source, destination, report).await;
-        copied::quotas(mirror, &source, destination, report).await;
-        read_only::check(mirror, &source, destination, report).await;
-        repair::check(&pair, &planned, report).await;
+        groups::check(&pair, report).await;
+        acls_and_quotas::acls(&pair, report).await;
+        acls_and_quotas::quotas(&pair, report).await;
+        read_only::check(&pair, report).await;
+        divergence::check(&pair, &planned, report).await;
         if plan::identity(&pair).is_none() {
             existing_topics(&pair, &planned, report).await;
         }
@@ -125,7 +110,7 @@ async fn check_mirror(
 
 /// Topics that already exist at the destination: `run` may refuse or delete them.
 async fn existing_topics(pair: &Pair<'_>, planned: &MirrorTopics, report: &mut CheckReport) {
-    for row in plan::existing_rows(pair, planned).await {
+    for row in plan::existing::plan(pair, planned).await.rows {
         let (what, mirror) = (row.what, &row.mirror);
         let found = format!("{}: {}", row.name, row.remark);
         match row.action {
@@ -154,12 +139,12 @@ const SEE_FOUND: &str = "follow the text under found";
 /// Checks that the source is the configured cluster, and not the destination.
 fn identity(
     mirror: &Mirror,
-    source: &Reached,
-    destination: Option<&Reached>,
+    source: &Connected,
+    destination: Option<&Connected>,
     report: &mut CheckReport,
 ) {
     const CHECK: &str = "cluster id";
-    let id_of = |reached: &Reached| reached.metadata.cluster_id.clone();
+    let id_of = |connected: &Connected| connected.metadata.cluster_id.clone();
     let Some(found) = id_of(source) else {
         return report.warn(
             CHECK,
@@ -168,7 +153,6 @@ fn identity(
             "nothing; truemirror cannot notice if the address leads to another cluster",
         );
     };
-    let text = |id: &Arc<str>| id.to_string();
     if destination.and_then(id_of).is_some_and(|id| id == found) {
         return report.fail(
             CHECK,
@@ -184,12 +168,12 @@ fn identity(
             format!("source is {found}, mirror.source.cluster_id is {wanted}"),
             "correct mirror.source.bootstrap_servers or mirror.source.cluster_id",
         ),
-        _ => report.ok(CHECK, &mirror.name, text(&found)),
+        _ => report.ok(CHECK, &mirror.name, &*found),
     }
 }
 
 /// Checks configs of the destination's brokers: how long they remember producers, and the limits of group sessions.
-async fn broker_configs(config: &Config, destination: &Reached, report: &mut CheckReport) {
+async fn broker_configs(config: &Config, destination: &Connected, report: &mut CheckReport) {
     const CHECK: &str = "producer.id.expiration.ms";
     let Some((broker, connection)) = destination.brokers.first() else {
         return;

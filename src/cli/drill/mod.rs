@@ -15,11 +15,11 @@ use tokio::time::{Instant, sleep, timeout};
 use tokio_util::task::TaskTracker;
 use toml::{Table, Value};
 
-use self::canary::{Canary, Fault};
+use self::canary::{Canary, POLL_INTERVAL, StepError};
 pub use self::report::{DrillReport, Loss};
 use super::ConfigArgs;
-use super::mirrors::{NotOneMirror, cluster, only};
-use super::tables::{Marks, written};
+use super::mirrors::{Endpoint, NotOneMirror, only};
+use super::tables::{Marks, mirror_table, written};
 use crate::config::{Config, ConfigErrors};
 use crate::domain::address::Address;
 use crate::domain::error_chain::chain;
@@ -27,7 +27,7 @@ use crate::domain::state_topic::state::PartitionState;
 use crate::domain::status::JobName;
 use crate::domain::topics::drill::canary_topic;
 use crate::domain::topics::read_only::ReadOnlyPolicy;
-use crate::kafka::cluster::Side;
+use crate::kafka::cluster::Cluster;
 use crate::kafka::connection::Connection;
 use crate::kafka::dial::Secured;
 use crate::kafka::peer::connect;
@@ -53,7 +53,7 @@ pub struct DrillArgs {
 /// Why a drill could not begin.
 #[derive(Debug, thiserror::Error)]
 pub enum DrillError {
-    /// The configuration has faults.
+    /// The configuration has errors.
     #[error(transparent)]
     Config(#[from] ConfigErrors),
     /// Not one mirror.
@@ -68,10 +68,7 @@ pub enum DrillError {
 }
 
 /// How long one step may take.
-const PATIENCE: Duration = Duration::from_secs(60);
-
-/// Pause between two looks at something that happens by itself.
-const LOOK: Duration = Duration::from_millis(20);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The job for the ACL retries a passing error within this time.
 const JOB_RETRY: Duration = Duration::from_secs(7);
@@ -102,20 +99,18 @@ where
     let listener = free_address()?;
     let own = configured(&tables, &mirror.name, &name, &listener);
     let own = Config::parse("the configuration of the drill", &own)?;
-    let connection = &config.destination.connection;
-    let of = |side, servers, security| {
-        let cluster = cluster(side, servers, security, connection);
+    let cluster = |endpoint: Endpoint<'_>| {
+        let cluster = Cluster::new(endpoint.options());
         cluster.map_err(|error| DrillError::Address(chain(&error).to_string()))
     };
-    let (there, here) = (&mirror.source, &config.destination);
     let canary = Canary {
-        source: of(Side::Source, &there.bootstrap_servers, &there.security)?,
-        destination: of(Side::Destination, &here.bootstrap_servers, &here.security)?,
+        source: cluster(Endpoint::source(&config, mirror))?,
+        destination: cluster(Endpoint::destination(&config))?,
         state_topic: format!("{name}.state").into(),
         name,
         denies_writes: mirror.read_only == ReadOnlyPolicy::Acl,
         copies_groups: mirror.groups.sync,
-        request_timeout: connection.request_timeout,
+        request_timeout: config.destination.connection.request_timeout,
         wall_clock_ms,
     };
     let mut report = DrillReport::new(&mirror.name);
@@ -123,8 +118,8 @@ where
         let running = run(own, PathBuf::new());
         tokio::select! {
             ended = running => {
-                let words = ended.err().unwrap_or_else(|| "interrupted".to_owned());
-                report.add("run truemirror for the canary topic", Duration::ZERO, &Err(Fault(words)));
+                let message = ended.err().unwrap_or_else(|| "interrupted".to_owned());
+                report.add("run truemirror for the canary topic", Duration::ZERO, &Err(StepError(message)));
             }
             // The report has the outcome.
             _ = fail_over(&canary, &listener, &mut report) => {}
@@ -142,46 +137,36 @@ where
 async fn step<T>(
     report: &mut DrillReport,
     name: &'static str,
-    work: impl Future<Output = Result<(T, String), Fault>>,
-) -> Result<T, Fault> {
+    work: impl Future<Output = Result<(T, String), StepError>>,
+) -> Result<T, StepError> {
     let begun = Instant::now();
-    let done = timeout(PATIENCE, work).await;
-    let done = done.unwrap_or_else(|_| Err(Fault(format!("not done within {PATIENCE:?}"))));
-    let (value, words) = match done {
-        Ok((value, words)) => (Ok(value), Ok(words)),
-        Err(fault) => (Err(fault.clone()), Err(fault)),
-    };
-    report.add(name, begun.elapsed(), &words);
-    value
+    let done = timeout(TIMEOUT, work).await;
+    let done = done.unwrap_or_else(|_| Err(StepError(format!("not done within {TIMEOUT:?}"))));
+    let outcome = done.as_ref().map(|(_, result)| result.clone());
+    report.add(name, begun.elapsed(), &outcome.map_err(StepError::clone));
+    done.map(|(value, _)| value)
 }
 
-async fn remove(canary: &Canary) -> Result<((), String), Fault> {
+async fn remove(canary: &Canary) -> Result<((), String), StepError> {
     let count = canary.remove().await?;
     Ok(((), format!("{count} topics")))
 }
 
 /// Deletes what an interrupted drill has left, and makes the canary topic.
-async fn prepare(canary: &Canary, report: &mut DrillReport) -> Result<(), Fault> {
+async fn prepare(canary: &Canary, report: &mut DrillReport) -> Result<(), StepError> {
     let name = "delete topics of an interrupted drill";
     step(report, name, remove(canary)).await?;
     let work = async {
         canary.create().await?;
-        let end = canary
-            .writer(&canary.source)
-            .await?
-            .write(FIRST_RECORDS)
-            .await?;
+        let mut writer = canary.writer(&canary.source).await?;
+        let end = writer.write(FIRST_RECORDS).await?;
         if !canary.copies_groups {
-            return Ok((end, format!("{end} records; mirror.groups.sync is false")));
+            return Ok(((), format!("{end} records; mirror.groups.sync is false")));
         }
         canary.commit(&canary.source, GROUP_OFFSET).await?;
-        Ok((
-            end,
-            format!("{end} records, group at offset {GROUP_OFFSET}"),
-        ))
+        Ok(((), format!("{end} records, group at offset {GROUP_OFFSET}")))
     };
-    step(report, "create a topic and a group at the source", work).await?;
-    Ok(())
+    step(report, "create a topic and a group at the source", work).await
 }
 
 /// Mirrors the canary topic, stops it, and uses it at the destination.
@@ -189,15 +174,15 @@ async fn fail_over(
     canary: &Canary,
     listener: &Address,
     report: &mut DrillReport,
-) -> Result<(), Fault> {
+) -> Result<(), StepError> {
     let tasks = TaskTracker::new();
     let work = async {
         let connection = loop {
             let client = "truemirror-drill".into();
-            match connect(listener, &Secured::default(), client, PATIENCE, &tasks).await {
+            match connect(listener, &Secured::default(), client, TIMEOUT, &tasks).await {
                 Ok(connection) => break connection,
                 // The listener is about to open.
-                Err(_) => sleep(LOOK).await,
+                Err(_) => sleep(POLL_INTERVAL).await,
             }
         };
         until(
@@ -212,7 +197,7 @@ async fn fail_over(
     let connection = step(report, "mirror the topic to the destination", work).await?;
     let work = async {
         while canary.committed(&canary.destination).await? != GROUP_OFFSET {
-            sleep(LOOK).await;
+            sleep(POLL_INTERVAL).await;
         }
         Ok(((), String::new()))
     };
@@ -239,15 +224,15 @@ async fn fail_over(
             }],
             ..StopMirrorTopicsRequest::default()
         };
-        let answer = connection.call(&request, PATIENCE).await?;
-        if !answer.error_code.is_none() {
-            let words = answer.error_message.unwrap_or_else(|| "".into());
-            return Err(Fault(format!("{} {words}", answer.error_code)));
+        let response = connection.call(&request, TIMEOUT).await?;
+        if !response.error_code.is_none() {
+            let message = response.error_message.unwrap_or_else(|| "".into());
+            return Err(StepError(format!("{} {message}", response.error_code)));
         }
         until(&connection, canary, PartitionState::Stopped, end).await?;
         // The drill is a super user, so its own write would not show the ACL.
         while canary.denies_writes && canary.is_denied().await? {
-            sleep(LOOK).await;
+            sleep(POLL_INTERVAL).await;
         }
         Ok(((), String::new()))
     };
@@ -268,7 +253,7 @@ async fn fail_over(
         let fits =
             |record: &Record| record.value.as_deref() == Some(record.offset.to_string().as_bytes());
         if let Some(other) = records.iter().find(|record| !fits(record)) {
-            return Err(Fault(format!(
+            return Err(StepError(format!(
                 "offset {} has another record than at the source",
                 other.offset
             )));
@@ -277,7 +262,7 @@ async fn fail_over(
         let expected = end.saturating_sub(from).saturating_add(10);
         let found = i64::try_from(records.len()).unwrap_or(i64::MAX);
         if found != expected {
-            return Err(Fault(format!(
+            return Err(StepError(format!(
                 "the group reads {found} records, not {expected}"
             )));
         }
@@ -295,18 +280,18 @@ async fn until(
     canary: &Canary,
     state: PartitionState,
     records: i64,
-) -> Result<(), Fault> {
+) -> Result<(), StepError> {
     let request = DescribeClusterMirrorsRequest {
         mirror_names: vec![Arc::clone(&canary.name)],
         ..DescribeClusterMirrorsRequest::default()
     };
     loop {
-        let answer = connection.call(&request, PATIENCE).await?;
-        let topics = answer.mirrors.iter().flat_map(|mirror| &mirror.topics);
+        let response = connection.call(&request, TIMEOUT).await?;
+        let topics = response.mirrors.iter().flat_map(|mirror| &mirror.topics);
         for partition in topics.flat_map(|topic| &topic.partitions) {
             if *partition.state_value == *PartitionState::Failed.name() {
-                let words = partition.error_message.as_deref().unwrap_or_default();
-                return Err(Fault(format!("the partition is FAILED: {words}")));
+                let message = partition.error_message.as_deref().unwrap_or_default();
+                return Err(StepError(format!("the partition is FAILED: {message}")));
             }
             if *partition.state_value == *state.name()
                 && canary.end(&canary.destination).await? >= records
@@ -314,31 +299,31 @@ async fn until(
                 return Ok(());
             }
         }
-        sleep(LOOK).await;
+        sleep(POLL_INTERVAL).await;
     }
 }
 
 /// Waits until an ACL denies writes to the copy. Fails with the error of the job that creates the ACL.
-async fn until_denied(connection: &Connection, canary: &Canary) -> Result<((), String), Fault> {
+async fn until_denied(connection: &Connection, canary: &Canary) -> Result<((), String), StepError> {
     let request = DescribeClusterMirrorsRequest::default();
     let mut failing_since = None;
     while canary.is_denied().await != Ok(true) {
-        let answer = connection.call(&request, PATIENCE).await?;
-        let mut jobs = answer.mirrors.iter().flat_map(|mirror| &mirror.jobs);
+        let response = connection.call(&request, TIMEOUT).await?;
+        let mut jobs = response.mirrors.iter().flat_map(|mirror| &mirror.jobs);
         let job = jobs.find(|job| *job.name == *JobName::ReadOnly.name());
         if let Some(error) = job.and_then(|job| job.error_message.as_deref())
             && failing_since.get_or_insert_with(Instant::now).elapsed() > JOB_RETRY
         {
-            return Err(Fault(error.to_owned()));
+            return Err(StepError(error.to_owned()));
         }
-        sleep(LOOK).await;
+        sleep(POLL_INTERVAL).await;
     }
     Ok(((), String::new()))
 }
 
 /// Writes to the source, and compares both ends after each write. Returns the end of the source and the largest loss that a failover would
 /// have had.
-async fn load(canary: &Canary) -> Result<(i64, Loss), Fault> {
+async fn load(canary: &Canary) -> Result<(i64, Loss), StepError> {
     let begun = Instant::now();
     let mut writer = canary.writer(&canary.source).await?;
     let mut written: VecDeque<(i64, Instant)> = VecDeque::new();
@@ -356,7 +341,7 @@ async fn load(canary: &Canary) -> Result<(i64, Loss), Fault> {
         if begun.elapsed() >= LOAD {
             return Ok((end, loss));
         }
-        sleep(LOOK).await;
+        sleep(POLL_INTERVAL).await;
     }
 }
 
@@ -373,10 +358,7 @@ fn free_address() -> Result<Address, io::Error> {
 /// quotas are not copied, because they belong to other topics and clients.
 fn configured(tables: &Table, mirror: &str, name: &str, listener: &Address) -> String {
     let exactly = |text: &str| Value::Array(vec![Value::from(regex::escape(text))]);
-    let mirrors = tables.get("mirror").and_then(Value::as_array);
-    let mirrors = mirrors.into_iter().flatten().filter_map(Value::as_table);
-    let named = |one: &&Table| one.get("name").and_then(Value::as_str) == Some(mirror);
-    let mut mirror = mirrors.clone().find(named).cloned().unwrap_or_default();
+    let mut mirror = mirror_table(tables, mirror);
     mirror.retain(|key, _| !["acls", "quotas"].contains(&key));
     mirror.insert("name".to_owned(), name.into());
     let nothing = || Value::Array(Vec::new());

@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use serde::Serialize;
 
-use super::canary::Fault;
+use super::canary::StepError;
+use crate::cli::output::to_json;
 
 /// What a failover would have lost.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize)]
@@ -52,13 +53,13 @@ impl DrillReport {
         &mut self,
         name: &'static str,
         took: Duration,
-        outcome: &Result<String, Fault>,
+        outcome: &Result<String, StepError>,
     ) {
         self.steps.push(Step {
             name,
             seconds: took.as_secs_f64(),
             result: outcome.clone().unwrap_or_default(),
-            error: outcome.as_ref().err().map(ToString::to_string),
+            error: outcome.as_ref().err().map(|error| error.0.clone()),
         });
     }
 
@@ -69,7 +70,7 @@ impl DrillReport {
 
     /// The report as indented JSON.
     pub fn json(&self) -> String {
-        serde_json::to_string_pretty(self).unwrap_or_else(|error| error.to_string())
+        to_json(self)
     }
 }
 
@@ -117,7 +118,11 @@ mod tests {
             &Ok("5 records".to_owned()),
         );
         assert!(!report.failed());
-        report.add("two", Duration::ZERO, &Err(Fault("no right".to_owned())));
+        report.add(
+            "two",
+            Duration::ZERO,
+            &Err(StepError("no right".to_owned())),
+        );
         assert!(report.failed());
         let text = report.to_string();
         for part in [

@@ -7,9 +7,10 @@ use std::time::Duration;
 
 use clap::Args;
 
-use super::members::{Gathered, find, gather, merge, refused};
+use super::members::{find, gather, merge};
 use super::server::{OperateError, Server, ServerArgs, duration};
-use super::show::{restored, state_of, table, time};
+use super::show::{restored, state_of, time};
+use crate::cli::output::plain_table;
 use crate::cli::selection::Selection;
 use crate::domain::failover::forecast::{Count, StopTime};
 use crate::domain::state_topic::state::PartitionState;
@@ -27,16 +28,6 @@ pub struct LimitArgs {
     /// With --dry-run: exit with 3 if a failover now would lose records of a longer time, or if the time is unknown
     #[arg(long, value_name = "DURATION", value_parser = duration, requires = "dry_run")]
     pub max_lag: Option<Duration>,
-}
-
-impl LimitArgs {
-    /// Without a forecast, every limit counts as exceeded.
-    pub(super) fn unknown(&self) -> Result<(), OperateError> {
-        match (self.max_loss, self.max_lag) {
-            (None, None) => Ok(()),
-            _ => Err(OperateError::AboveLimit("the loss is unknown".to_owned())),
-        }
-    }
 }
 
 /// What a failover would lose of one topic.
@@ -61,32 +52,40 @@ pub(super) struct Losses<'f> {
     forecast: Option<&'f MirrorForecast>,
 }
 
-/// The answers behind a forecast.
+/// A mirror as all processes describe it, and the server's forecast.
 #[derive(Debug)]
-pub(super) struct Answers {
-    gathered: Gathered,
+pub(super) struct Forecast {
+    mirror: DescribedMirror,
     forecast: Option<MirrorForecast>,
 }
 
-/// Asks the server for a forecast, and all processes for the lag of their partitions.
-pub(super) async fn ask(args: &ServerArgs, mirror: &str) -> Result<Answers, OperateError> {
+/// Requests a forecast from the server, and the lag of their partitions from all processes. Fails if `selection` matches no topic.
+pub(super) async fn fetch(
+    args: &ServerArgs,
+    name: &str,
+    selection: &Selection,
+) -> Result<Forecast, OperateError> {
     let request = DescribeClusterMirrorsRequest {
-        mirror_names: vec![Arc::from(mirror)],
+        mirror_names: vec![Arc::from(name)],
         forecast: true,
         ..DescribeClusterMirrorsRequest::default()
     };
-    let asked = async {
-        let server = Server::connect(args).await?;
-        server.call(&request).await
-    };
-    let (answer, mut gathered) = tokio::try_join!(asked, gather(args, Some(mirror)))?;
-    refused(&answer)?;
-    let mut forecasts = answer.forecasts.into_iter();
-    let forecast = forecasts.find(|one| *one.mirror_name == *mirror);
+    let call = async { Server::connect(args).await?.describe(&request).await };
+    let (response, mut gathered) = tokio::try_join!(call, gather(args, Some(name)))?;
+    let mut forecasts = response.forecasts.into_iter();
+    let forecast = forecasts.find(|one| *one.mirror_name == *name);
     if let Some(forecast) = &forecast {
         gathered.mirrors = merge(vec![gathered.mirrors, vec![listed(forecast)]]);
     }
-    Ok(Answers { gathered, forecast })
+    let mirror = find(&gathered, name)?.clone();
+    let mut topics = mirror.topics.iter();
+    if !topics.any(|topic| selection.means(&topic.topic_name)) {
+        return Err(OperateError::NoTopic {
+            mirror: name.to_owned(),
+            patterns: selection.texts(),
+        });
+    }
+    Ok(Forecast { mirror, forecast })
 }
 
 /// The partitions of a forecast, without states. The processes do not describe the newest partitions of the source yet.
@@ -132,26 +131,12 @@ pub(super) fn halted(topic: &DescribedMirrorTopic, missing: impl Fn(i32) -> Coun
     lines
 }
 
-impl Answers {
+impl Forecast {
     /// The losses of the topics in `selection` that are not stopped.
-    pub(super) fn losses(
-        &self,
-        mirror: &str,
-        selection: &Selection,
-    ) -> Result<Losses<'_>, OperateError> {
-        let mirror = find(&self.gathered, mirror)?;
-        let mut topics = mirror.topics.iter();
-        if !topics.any(|topic| selection.means(&topic.topic_name)) {
-            return Err(OperateError::NoTopic {
-                mirror: mirror.mirror_name.to_string(),
-                patterns: selection.texts(),
-            });
-        }
+    pub(super) fn losses(&self, selection: &Selection) -> Losses<'_> {
         let forecast = self.forecast.as_ref();
-        Ok(Losses {
-            rows: rows(mirror, forecast, |topic| selection.means(topic)),
-            forecast,
-        })
+        let rows = rows(&self.mirror, forecast, |topic| selection.means(topic));
+        Losses { rows, forecast }
     }
 }
 
@@ -206,7 +191,7 @@ fn count(loss: Option<&ForecastPartition>) -> Count {
     })
 }
 
-/// The age of the oldest missing record. While the source is silent, each record since its last answer can be missing.
+/// The age of the oldest missing record. While the source is silent, each record since its last response can be missing.
 fn lag(partition: &DescribedMirrorPartition, loss: Option<&ForecastPartition>) -> Option<Duration> {
     match loss {
         Some(loss) if loss.most_records == 0 => Some(Duration::ZERO),
@@ -259,7 +244,7 @@ impl Losses<'_> {
         self.rows.iter().map(|row| &row.topic.topic_name)
     }
 
-    /// The records that a stop leaves out although the source answers, as lines.
+    /// The records that a stop leaves out although the source responds, as lines.
     fn left_out(&self) -> impl Iterator<Item = String> {
         let halted = self.rows.iter().flat_map(|row| &row.halted);
         let open = self.rows.iter().flat_map(|row| row.open.iter().flatten());
@@ -285,7 +270,7 @@ impl Losses<'_> {
             return String::new();
         }
         let header = ["TOPIC", "MISSING-RECORDS", "SECONDS", "OPEN-TRANSACTIONS"];
-        let mut table = table(&header, &[1, 2, 3]);
+        let mut table = plain_table(&header, &[1, 2, 3]);
         let transactions = |open: Option<usize>| or_unknown(open.map(|open| open.to_string()));
         for row in &self.rows {
             table.add_row([
@@ -295,16 +280,12 @@ impl Losses<'_> {
                 transactions(row.open.as_ref().map(Vec::len)),
             ]);
         }
-        let all: Option<Vec<usize>> = self
-            .rows
-            .iter()
-            .map(|row| row.open.as_ref().map(Vec::len))
-            .collect();
+        let open = self.rows.iter().map(|row| row.open.as_ref().map(Vec::len));
         table.add_row([
             "total".to_owned(),
             self.records().to_string(),
             seconds(self.lag()),
-            transactions(all.map(|all| all.into_iter().sum())),
+            transactions(open.sum()),
         ]);
         let mut lines = vec![
             String::new(),
@@ -330,10 +311,10 @@ impl Losses<'_> {
             let mirroring = row.topic.partitions.iter();
             let mirroring = mirroring.filter(|one| state_of(one) == PartitionState::Mirroring);
             mirroring.filter_map(|one| {
-                let words = one.error_message.as_deref();
-                let words = words.filter(|words| words.contains("acknowledges this"))?;
+                let message = one.error_message.as_deref();
+                let message = message.filter(|message| message.contains("acknowledges this"))?;
                 let (topic, index) = (&row.topic.topic_name, one.partition_index);
-                Some(format!("{topic}, partition {index}: {words}"))
+                Some(format!("{topic}, partition {index}: {message}"))
             })
         })
     }
@@ -367,8 +348,8 @@ impl Losses<'_> {
 
     fn groups(&self) -> Vec<String> {
         let Some(forecast) = self.forecast else {
-            let words = "the process at --server gives no forecast: it has an older version, or no such mirror in its configuration";
-            return vec![words.to_owned()];
+            let message = "the process at --server gives no forecast: it has an older version, or no such mirror in its configuration";
+            return vec![message.to_owned()];
         };
         if let Some(reason) = &forecast.groups_unknown {
             return vec![format!("records that groups read again: unknown: {reason}")];
@@ -390,17 +371,17 @@ impl Losses<'_> {
     }
 
     /// Compares the forecast with the limits.
-    pub(super) fn judge(&self, limits: &LimitArgs) -> Result<(), OperateError> {
-        let mut faults = Vec::new();
+    pub(super) fn check_limits(&self, limits: &LimitArgs) -> Result<(), OperateError> {
+        let mut errors = Vec::new();
         let records = self.records();
         if let Some(limit) = limits.max_loss.filter(|limit| !records.is_within(*limit)) {
-            faults.push(format!("missing records: {records}, --max-loss is {limit}"));
+            errors.push(format!("missing records: {records}, --max-loss is {limit}"));
         }
         // A producer's commit is acknowledged before the partitions show it.
         let is_open = |row: &&Row<'_>| row.open.as_ref().is_some_and(|open| !open.is_empty());
         if let (Some(0), Some(row)) = (limits.max_loss, self.rows.iter().find(is_open)) {
             let topic = &row.topic.topic_name;
-            faults.push(format!(
+            errors.push(format!(
                 "{topic} has an open transaction that may yet commit, --max-loss is 0"
             ));
         }
@@ -408,12 +389,12 @@ impl Losses<'_> {
         let is_within = |limit: &Duration| lag.is_some_and(|lag| lag <= *limit);
         if let Some(limit) = limits.max_lag.filter(|limit| !is_within(limit)) {
             let limit = humantime::format_duration(limit);
-            faults.push(format!("seconds: {}, --max-lag is {limit}", seconds(lag)));
+            errors.push(format!("seconds: {}, --max-lag is {limit}", seconds(lag)));
         }
-        if faults.is_empty() {
+        if errors.is_empty() {
             Ok(())
         } else {
-            Err(OperateError::AboveLimit(faults.join("; ")))
+            Err(OperateError::AboveLimit(errors.join("; ")))
         }
     }
 }
@@ -559,7 +540,7 @@ mod tests {
                 rows: rows(&mirror, Some(&forecast), |name| name == topic),
                 forecast: Some(&forecast),
             };
-            assert_eq!(losses.judge(&limits).is_ok(), within, "{topic}");
+            assert_eq!(losses.check_limits(&limits).is_ok(), within, "{topic}");
         }
     }
 
@@ -577,7 +558,7 @@ mod tests {
             (true, None, Some(59), false),
             (false, None, None, true),
             (false, Some(u64::MAX), None, false),
-            // Without an answer of the source, the lag is still known.
+            // Without a response of the source, the lag is still known.
             (false, None, Some(2), true),
             (false, None, Some(1), false),
         ] {
@@ -586,8 +567,8 @@ mod tests {
                 rows: rows(&mirror, forecast, |_| true),
                 forecast,
             };
-            let judged = losses.judge(&limits(max_loss, max_lag));
-            assert_eq!(judged.is_ok(), within, "{known} {max_loss:?} {max_lag:?}");
+            let checked = losses.check_limits(&limits(max_loss, max_lag));
+            assert_eq!(checked.is_ok(), within, "{known} {max_loss:?} {max_lag:?}");
         }
     }
 }

@@ -4,7 +4,7 @@
 //! Each file handles one subject, and returns its rows.
 
 mod acls;
-mod existing;
+pub(super) mod existing;
 mod groups;
 mod quotas;
 mod read_only;
@@ -19,16 +19,14 @@ use std::sync::Arc;
 
 use clap::Args;
 
-pub(in crate::cli) use self::existing::rows as existing_rows;
 pub use self::rows::{Action, Plan, Row};
 use super::ConfigArgs;
-use super::mirrors::{UnknownMirror, selected};
-use super::survey::topics::look;
-use super::survey::{self, Pair, reach};
+use super::mirrors::{Endpoint, UnknownMirror, selected};
+use super::survey::topics::plan_topics;
+use super::survey::{self, Pair, connect};
 use crate::config::Config;
 use crate::coordinator::ReadModel;
 use crate::domain::topics::desired::another_source;
-use crate::kafka::cluster::Side;
 
 /// Arguments of `plan`.
 #[derive(Debug, Args)]
@@ -48,6 +46,11 @@ impl Pair<'_> {
     fn row(&self, what: &'static str, name: impl Into<String>, action: Action) -> Row {
         Row::new(&self.mirror.name, what, name, action)
     }
+
+    /// A row about all objects of a kind.
+    fn note(&self, what: &'static str, action: Action, remark: impl Into<String>) -> Row {
+        self.row(what, "", action).remark(remark)
+    }
 }
 
 /// Plans the mirror of this name, or all mirrors.
@@ -59,36 +62,25 @@ pub async fn plan(config: &Config, mirror: Option<&str>) -> Result<Plan, Unknown
     // If two mirrors begin with the same topic, the first name gets it.
     mirrors.sort_by(|one, other| one.name.cmp(&other.name));
     let mut plan = Plan::default();
-    let connection = &config.destination.connection;
-    let destination = &config.destination;
-    let servers = &destination.bootstrap_servers;
-    let reached = reach(
-        Side::Destination,
-        servers,
-        &destination.security,
-        connection,
-    );
-    let destination = match reached.await {
+    let destination = match connect(Endpoint::destination(config)).await {
         Ok(destination) => destination,
-        Err(obstacle) => {
+        Err(error) => {
             let row = Row::new("all", "destination", "", Action::Unknown);
-            plan.rows.push(row.remark(obstacle.found));
+            plan.rows.push(row.remark(error.found));
             return Ok(plan);
         }
     };
     plan.rows
         .extend(state::rows(&config.state, &destination).await);
     let states = survey::state::read(&config.state, &destination).await;
-    let states = states.unwrap_or_else(|obstacle| {
+    let states = states.unwrap_or_else(|error| {
         plan.rows
-            .push(state::row(&config.state, Action::Unknown, &obstacle));
+            .push(state::row(&config.state, Action::Unknown, &error));
         ReadModel::default()
     });
     let mut taken = BTreeMap::new();
     for mirror in mirrors {
-        let source = &mirror.source;
-        let servers = &source.bootstrap_servers;
-        match reach(Side::Source, servers, &source.security, connection).await {
+        match connect(Endpoint::source(config, mirror)).await {
             Ok(source) => {
                 let pair = Pair {
                     config,
@@ -100,9 +92,9 @@ pub async fn plan(config: &Config, mirror: Option<&str>) -> Result<Plan, Unknown
                 plan.rows.extend(mirror_rows(&pair, &mut taken).await);
                 source.cluster.close().await;
             }
-            Err(obstacle) => {
+            Err(error) => {
                 let row = Row::new(&mirror.name, "source", "", Action::Unknown);
-                plan.rows.push(row.remark(obstacle.found));
+                plan.rows.push(row.remark(error.found));
             }
         }
     }
@@ -115,14 +107,15 @@ async fn mirror_rows(pair: &Pair<'_>, taken: &mut BTreeMap<Arc<str>, Arc<str>>) 
     if let Some(refused) = identity(pair) {
         return vec![refused];
     }
-    let topics = look(pair, taken).await;
+    let topics = plan_topics(pair, taken).await;
     let mut rows = topics::rows(pair, &topics);
     rows.extend(unselected::rows(pair));
-    rows.extend(existing_rows(pair, &topics).await);
+    let existing = existing::plan(pair, &topics).await;
+    rows.extend(existing.rows);
     rows.extend(read_only::rows(pair, &topics).await);
-    rows.extend(groups::rows(pair, &topics, &rows).await);
+    rows.extend(groups::rows(pair, &topics, existing.restarts).await);
     // If all topics are stopped, the mirror has failed over.
-    if topics::any_goes_on(&topics) {
+    if topics::any_is_active(&topics) {
         rows.extend(acls::rows(pair).await);
         if pair.mirror.quotas.sync {
             rows.extend(quotas::rows(pair).await);
@@ -135,9 +128,9 @@ async fn mirror_rows(pair: &Pair<'_>, taken: &mut BTreeMap<Arc<str>, Arc<str>>) 
 /// A row if the source is the wrong cluster: the mirror does nothing then.
 pub(super) fn identity(pair: &Pair<'_>) -> Option<Row> {
     let found = pair.source.metadata.cluster_id.as_ref()?;
-    let refused = |words: String| {
+    let refused = |message: String| {
         let row = pair.row("source", found.to_string(), Action::Refused);
-        Some(row.remark(words))
+        Some(row.remark(message))
     };
     if pair.destination.metadata.cluster_id.as_ref() == Some(found) {
         return refused(

@@ -1,14 +1,14 @@
-//! Finds out how one cluster speaks, and asks for what it wants. Must send no other request than Metadata.
+//! Detects the security protocol of one cluster, and prompts for missing settings. Must send no other request than Metadata.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use super::files::Files;
 use super::missing::Missing;
-use super::person::Person;
-use super::security::{Keys, Lack, lack};
-use super::text::Found;
-use super::{InitError, say};
+use super::prompt::Prompt;
+use super::security::{Keys, MissingSetting, missing_setting};
+use super::text::Detected;
+use super::{InitError, print};
 use crate::config::Security;
 use crate::domain::address::{Address, BadAddress};
 use crate::domain::error_chain::chain;
@@ -18,64 +18,72 @@ use crate::kafka::dial::Secured;
 /// Time limit of a request for a token.
 const TOKEN_LIMIT: Duration = Duration::from_secs(10);
 
-/// One of the two clusters before it is found.
-pub(super) struct End {
-    pub(super) side: Side,
-    /// The argument for its addresses.
-    pub(super) flag: &'static str,
-    /// The argument for its security keys.
-    pub(super) security: &'static str,
-    /// Keys whose values are the usual answers.
-    pub(super) like: Keys,
-    pub(super) question: &'static str,
+/// The arguments for one cluster.
+pub(super) struct ClusterInput {
+    side: Side,
+    servers: Vec<Address>,
+    keys: Keys,
 }
 
-impl End {
-    /// Finds out how the cluster speaks, and asks for each key that it wants.
-    pub(super) async fn find(
-        &self,
-        servers: &[Address],
-        mut keys: Keys,
-        person: Option<&Person>,
+impl ClusterInput {
+    pub(super) fn new(side: Side, servers: &[Address], keys: &[(String, String)]) -> Self {
+        Self {
+            side,
+            servers: servers.to_vec(),
+            keys: Keys::new(keys),
+        }
+    }
+
+    /// Detects the security protocol of the cluster, and prompts for each missing key. `like` has the defaults of the prompts.
+    pub(super) async fn detect(
+        self,
+        like: &Keys,
+        prompt: Option<&Prompt>,
         files: &mut Files,
-    ) -> Result<Found, InitError> {
-        let mut servers = match (servers, person) {
-            ([], Some(person)) => person.ask(self.question, None, addresses)?,
-            ([], None) => return Err(InitError::Missing { flag: self.flag }),
-            (servers, _) => servers.to_vec(),
+    ) -> Result<Detected, InitError> {
+        let (side, mut servers, mut keys) = (self.side, self.servers, self.keys);
+        let (flag, question) = match side {
+            Side::Source => ("--source", "Source, the cluster to copy from"),
+            Side::Destination => ("--destination", "Destination, the cluster to copy to"),
         };
+        let question = format!("{question} (host:port, more with commas)");
+        let security_flag = format!("{flag}-security");
+        if servers.is_empty() {
+            let prompt = prompt.ok_or(InitError::Missing { flag })?;
+            servers = prompt.read(&question, None, addresses)?;
+        }
         // The error of the first try, while TLS is a guess.
         let mut before_tls = None;
         loop {
-            let security = keys.security(self.security)?;
-            let error = match metadata(self.side, &servers, &security).await? {
+            let security = keys.security(&security_flag)?;
+            let error = match metadata(side, &servers, &security).await? {
                 Ok(metadata) => {
-                    let found = Found {
+                    let found = Detected {
                         servers,
                         keys,
                         metadata,
                     };
-                    say(&format!("{}: {}\n", self.side, found.summary()))?;
+                    print(&format!("{side}: {}\n", found.summary()))?;
                     return Ok(found);
                 }
                 Err(error) => error,
             };
-            let mut lack = lack(&error, &keys);
-            if lack == Some(Lack::Tls) {
+            let missing_setting = missing_setting(&error, &keys);
+            if missing_setting == Some(MissingSetting::Tls) {
                 keys.tls = true;
                 before_tls = Some(error);
                 continue;
             }
-            let plain_error = before_tls.take().filter(|_| lack.is_none());
+            let plain_error = before_tls.take().filter(|_| missing_setting.is_none());
             // TLS did not help either.
             keys.tls &= plain_error.is_none();
-            if let Some(Lack::Mechanism(name)) = lack
+            if let Some(MissingSetting::Mechanism(name)) = missing_setting
                 && keys.get("sasl_mechanism").is_none()
             {
                 keys.set("sasl_mechanism", name);
                 continue;
             }
-            if let Some(Lack::Login) = lack
+            if let Some(MissingSetting::Login) = missing_setting
                 && keys.is_open()
                 && !keys.login
             {
@@ -96,33 +104,34 @@ impl End {
                 ),
                 (error, None) => chain(&error).to_string(),
             };
-            let Some(person) = person else {
-                let remedy = lack.take().map(|lack| lack.remedy(self.security));
+            let Some(prompt) = prompt else {
+                let remedy =
+                    missing_setting.map(|missing_setting| missing_setting.remedy(&security_flag));
                 let remedy = remedy.map(|remedy| format!("; try {remedy}"));
                 return Err(InitError::Unreachable {
                     reason,
                     remedy: remedy.unwrap_or_default(),
                 });
             };
-            person.tell(&format!("  {reason}"))?;
-            match lack {
-                None => servers = person.ask(self.question, Some(&listed(&servers)), addresses)?,
-                Some(lack) => {
+            prompt.show(&format!("  {reason}"))?;
+            match missing_setting {
+                None => servers = prompt.read(&question, Some(&listed(&servers)), addresses)?,
+                Some(missing_setting) => {
                     let mut missing = Missing {
-                        side: self.side,
-                        like: &self.like,
+                        side,
+                        like,
                         keys: &mut keys,
-                        person,
+                        prompt,
                         files,
                     };
-                    missing.ask_for(lack)?;
+                    missing.prompt_for(missing_setting)?;
                 }
             }
         }
     }
 }
 
-/// Asks the cluster for its brokers and topics.
+/// Reads the brokers and topics of the cluster.
 async fn metadata(
     side: Side,
     servers: &[Address],
