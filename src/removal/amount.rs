@@ -1,10 +1,8 @@
 //! Counts the records that a deletion or a truncation removes. Must not save them.
 
-use std::sync::Arc;
-
 use super::subject::{Subject, Unknown};
 use crate::kafka::cluster::Side;
-use crate::rescue::{Rescue, RescueParts};
+use crate::rescue::Rescue;
 use crate::verify::Surplus;
 
 /// Bytes of a topic that are read to count its records. Behind them, every offset counts as a record.
@@ -37,18 +35,7 @@ impl Subject<'_> {
                 true,
             ),
         };
-        let rescue = Rescue::counting(RescueParts {
-            source: self.source.clone(),
-            destination: self.destination.clone(),
-            topic: Arc::clone(self.name),
-            source_topic_id: self.at_source.topic_id,
-            destination_topic_id: self.at_destination.topic_id,
-            partitions: self.count(Side::Destination),
-            rescue_topic: self.unused_name(),
-            replication_factor: self.settings.replication_factor,
-            request_timeout: self.settings.request_timeout,
-            wall_clock_ms: || 0,
-        });
+        let rescue = Rescue::counting(self.rescue_parts(self.unused_name(), || 0));
         let mut only_at_destination = 0_u64;
         for (index, from) in own {
             let found = Box::pin(rescue.save_partition(*index, *from)).await;

@@ -15,6 +15,7 @@ use crate::domain::topics::rescue::rescue_topic;
 use crate::domain::types::TopicPartition;
 use crate::kafka::cluster::{Cluster, Lane, Side, TopicMetadata};
 use crate::kafka::reader::{ReadOptions, VisibleReader};
+use crate::rescue::RescueParts;
 use crate::verify::{BothTopics, Ends, VerifyOptions, read_ends};
 
 /// How long a partition may be without a leader that answers.
@@ -121,6 +122,26 @@ impl<'a> Subject<'a> {
             destination: self.destination,
             source_id: self.at_source.topic_id,
             destination_id: self.at_destination.topic_id,
+        }
+    }
+
+    /// The arguments of a rescue into `rescue_topic`.
+    pub(crate) fn rescue_parts(
+        &self,
+        rescue_topic: Arc<str>,
+        wall_clock_ms: fn() -> i64,
+    ) -> RescueParts {
+        RescueParts {
+            source: self.source.clone(),
+            destination: self.destination.clone(),
+            topic: Arc::clone(self.name),
+            source_topic_id: self.at_source.topic_id,
+            destination_topic_id: self.at_destination.topic_id,
+            partitions: self.count(Side::Destination),
+            rescue_topic,
+            replication_factor: self.settings.replication_factor,
+            request_timeout: self.settings.request_timeout,
+            wall_clock_ms,
         }
     }
 

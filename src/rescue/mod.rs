@@ -15,15 +15,14 @@ use std::time::Duration;
 use futures::{StreamExt, TryStreamExt, stream};
 use tokio::sync::OnceCell;
 
-use self::logs::{Ends, Sides};
+use self::logs::Ends;
 pub(crate) use self::topic::create_rescue_topic;
 use self::writer::Writer;
 use crate::domain::append::AppendFailure;
 use crate::domain::types::{TopicId, TopicPartition};
 use crate::kafka::admin::AdminError;
-use crate::kafka::cluster::{Cluster, ClusterError, Topics};
+use crate::kafka::cluster::{Cluster, ClusterError, Side, Topics};
 use crate::kafka::connect::BadAddress;
-use crate::kafka::cursor::Cursor;
 use crate::kafka::reader::ReadError;
 use crate::kafka::record_format::same;
 use crate::wire::encode::EncodeError;
@@ -130,7 +129,6 @@ pub struct RescueParts {
 #[derive(Debug)]
 pub struct Rescue {
     parts: RescueParts,
-    sides: Sides,
     /// Connections of its own: the background refresh of a mirror forgets topics that are not mirrored. `None` if records are only counted.
     writing: Option<Cluster>,
     /// The id of the rescue topic, once it exists.
@@ -154,13 +152,6 @@ impl Rescue {
     /// A rescue that counts its records and writes nothing.
     pub(crate) fn counting(parts: RescueParts) -> Self {
         Self {
-            sides: Sides {
-                source: parts.source.clone(),
-                destination: parts.destination.clone(),
-                source_topic_id: parts.source_topic_id,
-                destination_topic_id: parts.destination_topic_id,
-                request_timeout: parts.request_timeout,
-            },
             writing: None,
             created: OnceCell::new(),
             parts,
@@ -179,7 +170,7 @@ impl Rescue {
         for _ in 0..PASSES {
             let pass = stream::iter(0..self.parts.partitions).map(async |index| {
                 let partition = self.partition(index);
-                let ends = self.sides.ends(&partition).await?;
+                let ends = self.parts.ends(&partition).await?;
                 let from = done.get(&index).or_else(|| differs_at.get(&index));
                 let from = from.copied().unwrap_or(ends.destination_start);
                 let saved = self.save(&partition, &ends, from).await?;
@@ -217,7 +208,7 @@ impl Rescue {
     /// See [`RescueError`]. The next call continues.
     pub async fn save_partition(&self, index: i32, from: i64) -> Result<u64, RescueError> {
         let partition = self.partition(index);
-        let ends = self.sides.ends(&partition).await?;
+        let ends = self.parts.ends(&partition).await?;
         self.save(&partition, &ends, from).await
     }
 
@@ -235,16 +226,16 @@ impl Rescue {
         from: i64,
     ) -> Result<u64, RescueError> {
         let from = from.max(ends.destination_start);
-        let mut there = Cursor::new(self.sides.at_source(partition, ends, from));
+        let range = from.max(ends.source_start)..ends.source_end.min(ends.destination_end);
+        let mut there = self.parts.records(Side::Source, partition, range, true);
         let (mut batch, mut bytes, mut found) = (Vec::new(), 0_usize, 0_u64);
         let mut writer = None;
         // Consumers have seen no record of an open transaction. Its records are saved, because nobody can commit them later.
-        let readers = [
-            self.sides.committed(partition, ends, from),
-            self.sides.undecided(partition, ends, from),
-        ];
-        for reader in readers {
-            let mut here = Cursor::new(reader);
+        let (stable, end) = (ends.destination_stable, ends.destination_end);
+        for (range, read_committed) in [(from..stable, true), (from.max(stable)..end, false)] {
+            let mut here = self
+                .parts
+                .records(Side::Destination, partition, range, read_committed);
             while let Some(record) = here.next().await? {
                 let theirs = there.at(record.offset).await?;
                 if theirs.is_some_and(|theirs| same(&theirs, &record)) {
@@ -284,19 +275,15 @@ impl Rescue {
                     .created
                     .get_or_try_init(|| self.create(writing))
                     .await?;
-                let writer = writer.insert(Writer::new(
-                    writing.clone(),
-                    TopicPartition {
-                        topic: Arc::clone(&self.parts.rescue_topic),
-                        partition: partition.partition,
-                    },
-                    topic_id,
-                    self.parts.request_timeout,
-                    self.parts.wall_clock_ms,
-                ));
+                let new = Writer::new(writing, &self.parts, partition.partition, topic_id);
+                let writer = writer.insert(new);
                 if let Some(offset) = writer.last_offset().await? {
-                    let found = self.sides.record_at(partition, ends, offset).await?;
-                    writer.compare_last(found.as_ref());
+                    let end = offset.saturating_add(1).min(ends.destination_end);
+                    let range = offset.max(ends.destination_start)..end;
+                    let mut log = self
+                        .parts
+                        .records(Side::Destination, partition, range, false);
+                    writer.compare_last(log.next().await?.as_ref());
                 }
                 writer
             }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use tokio::time::timeout;
 
-use super::RescueError;
+use super::{RescueError, RescueParts};
 use crate::domain::append::{AppendConfig, Comparison, producer_id};
 use crate::domain::topics::rescue::{OFFSET_HEADER, PARTITION_HEADER, TIMESTAMP_HEADER};
 use crate::domain::types::{TopicId, TopicPartition};
@@ -36,12 +36,12 @@ pub(super) struct Writer {
 
 impl Writer {
     pub(super) fn new(
-        cluster: Cluster,
-        partition: TopicPartition,
+        cluster: &Cluster,
+        parts: &RescueParts,
+        index: i32,
         topic_id: TopicId,
-        request_timeout: Duration,
-        wall_clock_ms: fn() -> i64,
     ) -> Self {
+        let partition = TopicPartition::new(&parts.rescue_topic, index);
         let config = AppendConfig::new(producer_id(OWNER, &partition, 0));
         Self {
             appender: LogAppender::new(
@@ -49,13 +49,13 @@ impl Writer {
                 partition.clone(),
                 topic_id,
                 config,
-                request_timeout,
-                wall_clock_ms,
+                parts.request_timeout,
+                parts.wall_clock_ms,
             ),
-            cluster,
+            cluster: cluster.clone(),
             partition,
             topic_id,
-            wall_clock_ms,
+            wall_clock_ms: parts.wall_clock_ms,
             saved: (0, 0),
             last: None,
         }

@@ -19,7 +19,7 @@ pub(super) enum AclError {
 
 impl From<ConnectError> for AclError {
     fn from(error: ConnectError) -> Self {
-        Self::Round(RoundError::Unreached(chain(&error).to_string()))
+        Self::Round(RoundError::unreached(error))
     }
 }
 

@@ -138,17 +138,12 @@ impl Job {
         }
         let mut tally = Tally::default();
         let outcome = self.apply(&to, changes, &mut tally).await;
-        let Tally {
-            copied,
-            removed,
-            refused,
-            first,
-        } = tally;
+        let (copied, removed, refused) = (tally.copied, tally.removed, tally.refused);
         if copied + removed > 0 {
             info!(mirror = %self.context.mirror, copied, removed, refused, "ACLs copied to the destination");
         }
         outcome?;
-        match first {
+        match tally.first {
             None => Ok(()),
             Some(first) => Err(AclError::Round(RoundError::Failed(format!(
                 "the destination refused {refused} changes of ACLs, the first: {first}"
@@ -162,29 +157,19 @@ impl Job {
         changes: AclChanges,
         tally: &mut Tally,
     ) -> Result<(), AclError> {
-        let AclChanges {
-            create,
-            own,
-            remove,
-            forget,
-        } = changes;
-        let create: Vec<AclRule> = create.into_iter().collect();
+        let create: Vec<AclRule> = changes.create.into_iter().collect();
         for rules in create.chunks(ACLS_AT_ONCE) {
-            let new: Vec<AclRule> = rules
-                .iter()
-                .filter(|rule| own.contains(*rule))
-                .cloned()
-                .collect();
-            if !self.own(new).await? {
+            let new = rules.iter().filter(|rule| changes.own.contains(*rule));
+            if !self.own(new.cloned().collect()).await? {
                 return Ok(());
             }
             self.create(to, rules, tally).await?;
         }
-        let remove: Vec<AclRule> = remove.into_iter().collect();
+        let remove: Vec<AclRule> = changes.remove.into_iter().collect();
         for rules in remove.chunks(ACLS_AT_ONCE) {
             self.remove(to, rules, tally).await?;
         }
-        self.forget(forget.into_iter().collect()).await
+        self.forget(changes.forget.into_iter().collect()).await
     }
 
     /// Lists ACLs in the state topic as the mirror's. False if the mirror is being deleted.

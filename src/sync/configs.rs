@@ -34,7 +34,7 @@ use crate::kafka::admin::{
 };
 use crate::kafka::cluster::{Cluster, Lane, Side};
 use crate::kafka::source_topic::SourceTopic;
-use crate::sync::altering::{Altered, alter};
+use crate::sync::alter_configs::{Altered, alter};
 use crate::sync::context::MirrorContext;
 use crate::sync::jobs::RoundError;
 use crate::sync::rights::grant;
@@ -52,13 +52,13 @@ const WATCHED_EVERY: Duration = Duration::from_secs(2);
 const LAST_ROUND: Duration = Duration::from_secs(2);
 
 /// The deadline of a round, in request timeouts.
-const ANSWERS: u32 = 5;
+const REQUESTS: u32 = 5;
 
 /// The configs by which a broker deletes records. Held topics have -1 for both.
 const RETENTION: [&str; 2] = ["retention.bytes", "retention.ms"];
 
-/// After so many changes of a topic's retention, a program makes them, not a person.
-const FIGHT: u32 = 3;
+/// After so many changes of a topic's retention, a program makes them, not an operator.
+const CHANGES_BY_A_PROGRAM: u32 = 3;
 
 /// Refused keys that an error names. The log has all.
 const NAMED: usize = 5;
@@ -95,7 +95,7 @@ impl ConfigSync {
         let context = self.context.clone();
         let schedule = Schedule {
             interval: context.refresh_interval.min(WATCHED_EVERY),
-            deadline: context.request_timeout.saturating_mul(ANSWERS),
+            deadline: context.request_timeout.saturating_mul(REQUESTS),
         };
         rounds(&context, JobName::Configs, schedule, self.job(false)).await;
     }
@@ -198,12 +198,11 @@ impl Round for Job {
             self.context.jobs.rest(JobName::Configs);
             return None;
         }
+        self.upstream_version = upstream_version;
         // The source's contact reports an unreachable source.
         if !self.context.source_contact.view().reachable {
-            self.upstream_version = upstream_version;
             return None;
         }
-        self.upstream_version = upstream_version;
         let outcome = self.keep_equal(held).await;
         self.next = Instant::now() + self.context.refresh_interval;
         let refused = self.ledger.words();
@@ -280,7 +279,7 @@ impl Job {
         };
         let times = self.put_back.entry(Arc::clone(topic)).or_default();
         *times = times.saturating_add(1);
-        if *times == FIGHT {
+        if *times == CHANGES_BY_A_PROGRAM {
             warn!(
                 mirror = %self.context.mirror, %topic, %found,
                 "another program changes the retention of this mirrored topic again and again, and truemirror sets it back. In between, \
@@ -366,11 +365,10 @@ impl Job {
                 .await
                 .map_err(|error| error.to_string())?;
         }
-        let trouble = match due.changes {
-            changes if changes.is_empty() => None,
-            changes => self.change(changes).await?,
-        };
-        Ok(due.trouble.or(trouble))
+        if due.changes.is_empty() {
+            return Ok(due.trouble);
+        }
+        Ok(due.trouble.or(self.change(due.changes).await?))
     }
 
     /// Drops changes for a topic that was replaced: at either cluster, another topic may have its name by now.
@@ -415,7 +413,7 @@ impl Job {
                     readable.insert(topic, configs);
                 }
                 Err(refusal) => {
-                    let words = in_operators_words(side, &topic, "DescribeConfigs", &refusal);
+                    let words = error_message(side, &topic, "DescribeConfigs", &refusal);
                     due.trouble = due.trouble.take().or(words);
                 }
             }
@@ -481,7 +479,7 @@ impl Job {
             let words = in_words(&change.0, change.1.as_deref());
             set.entry(Arc::clone(&topic)).or_default().push(words);
             if self.ledger.taken(&topic, &change, NO_EFFECT, now) {
-                self.say_refused(&topic, &change, NO_EFFECT);
+                self.log_refused(&topic, &change, NO_EFFECT);
             }
         }
         for (topic, set) in set {
@@ -490,11 +488,11 @@ impl Job {
         for (topic, change, refusal) in refused {
             let reason = refusal.to_string();
             if self.ledger.refused(&topic, &change, &reason, now) {
-                self.say_refused(&topic, &change, &reason);
+                self.log_refused(&topic, &change, &reason);
             }
         }
         Ok(failed.iter().find_map(|(topic, refusal)| {
-            in_operators_words(Side::Destination, topic, "AlterConfigs", refusal)
+            error_message(Side::Destination, topic, "AlterConfigs", refusal)
         }))
     }
 
@@ -506,7 +504,7 @@ impl Job {
             .set(i64::try_from(count).unwrap_or(i64::MAX));
     }
 
-    fn say_refused(&self, topic: &str, (key, value): &Wanted, reason: &str) {
+    fn log_refused(&self, topic: &str, (key, value): &Wanted, reason: &str) {
         if self.is_last {
             return;
         }
@@ -522,12 +520,7 @@ impl Job {
 }
 
 /// The refusal as a message for an operator. `None` if it passes by itself, or if the topic is gone, which is reported elsewhere.
-fn in_operators_words(
-    side: Side,
-    topic: &str,
-    operation: &str,
-    refusal: &Refusal,
-) -> Option<String> {
+fn error_message(side: Side, topic: &str, operation: &str, refusal: &Refusal) -> Option<String> {
     let remedy = match refusal.code {
         code if passes(code) || code == ErrorCode::THROTTLING_QUOTA_EXCEEDED => {
             debug!(%side, topic, operation, %refusal, "topic configs wait for the next round");
@@ -591,7 +584,7 @@ mod tests {
                 code: ErrorCode(code),
                 message: None,
             };
-            let words = in_operators_words(Side::Destination, "t", "AlterConfigs", &refusal);
+            let words = error_message(Side::Destination, "t", "AlterConfigs", &refusal);
             match (part, &words) {
                 (None, None) => {}
                 (Some(part), Some(words)) if words.contains(part) => {}

@@ -2,7 +2,6 @@
 //! anything, and not decide what counts as lost: `domain::failover::forecast` does.
 
 use std::collections::BTreeMap;
-use std::fmt;
 use std::ops::{Range, RangeInclusive};
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,6 +12,7 @@ use tokio::time::{Instant, timeout, timeout_at};
 use tracing::debug;
 
 use super::context::MirrorContext;
+use super::groups::read_all;
 use super::listing::Lister;
 use super::unmatched::{Log, Overlap};
 use crate::config::NameFilter;
@@ -25,8 +25,7 @@ use crate::domain::state_topic::state::{DesiredState, PartitionState};
 use crate::domain::types::{BrokerId, LeaderEpoch, TopicId, TopicPartition};
 use crate::kafka::cluster::{Cluster, Lane, Metadata, Topics};
 use crate::kafka::group_offsets::{
-    BrokerGroups, GroupCallError, GroupOffsets, Logs, coordinators, logs, read_groups,
-    read_offsets_at,
+    BrokerGroups, GroupCallError, GroupOffsets, Logs, coordinators, logs, read_offsets_at,
 };
 use crate::kafka::offsets::{OffsetKind, describe_producers, list_offsets};
 use crate::kafka::reader::{ReadError, ReadOptions, VisibleReader};
@@ -47,18 +46,12 @@ const COUNTED_OFFSETS: i64 = 100_000;
 const READ_AT_ONCE: usize = 8;
 
 /// Makes forecasts for one mirror. Cheap to clone.
-#[derive(Clone)]
+#[derive(Clone, Debug)]
 pub struct Forecaster {
     lister: Lister,
     /// The groups that are copied; `None` if groups are not copied.
     groups: Option<NameFilter>,
     long_poll: Duration,
-}
-
-impl fmt::Debug for Forecaster {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.lister.context.fmt(f)
-    }
 }
 
 /// The partitions of a forecast, with their recorded states.
@@ -366,17 +359,13 @@ impl Forecaster {
         let Some(filter) = &self.groups else {
             return Err("mirror.groups.sync is false: truemirror does not copy offsets".to_owned());
         };
-        let (source, destination) = (
-            &self.lister.context.source,
-            &self.lister.context.destination,
-        );
-        let brokers: Vec<BrokerId> = source.leaders().brokers.keys().copied().collect();
-        let asked = brokers.iter().map(async |broker| {
-            let connection = source.broker(*broker, Lane::Groups).await?;
-            read_groups(&connection, |group| filter.matches(group), PATIENCE).await
-        });
+        let MirrorContext {
+            source,
+            destination,
+            ..
+        } = &self.lister.context;
         let mut found = BrokerGroups::default();
-        for (broker, answer) in brokers.iter().zip(join_all(asked).await) {
+        for (broker, answer) in read_all(source, |group| filter.matches(group), PATIENCE).await {
             let answer = answer
                 .map_err(|error| format!("groups of source broker {broker}: {}", chain(&error)))?;
             found.offsets.extend(answer.offsets);

@@ -2,19 +2,17 @@
 //! change: `domain::groups` does.
 
 use std::collections::BTreeSet;
-use std::error::Error;
 use std::sync::Arc;
 use std::time::Duration;
 
 use tracing::info;
 
 use super::context::MirrorContext;
+use super::groups::records::{Change, Recorded};
 use super::jobs::RoundError;
-use super::recorded_groups::{Change, Recorded};
 use super::rights::grant;
 use super::rounds::{Round, Schedule, rounds};
 use crate::config::NameFilter;
-use crate::domain::error_chain::chain;
 use crate::domain::groups::config_changes;
 use crate::domain::state_topic::group_records::{GroupKey, GroupValue, copied_configs};
 use crate::domain::state_topic::state::DesiredState;
@@ -70,10 +68,6 @@ impl Round for Job {
     }
 }
 
-fn unreached(error: impl Error + 'static) -> RoundError {
-    RoundError::Unreached(chain(&error).to_string())
-}
-
 /// The record that these keys of a group are copies.
 fn record(group: &Arc<str>, keys: BTreeSet<Arc<str>>) -> Change {
     let group = Arc::clone(group);
@@ -85,7 +79,9 @@ impl Job {
     /// Returns false if there are no configs to copy.
     async fn copy(&mut self) -> Result<bool, RoundError> {
         let context = self.context.clone();
-        let mut records = Recorded::read(&context).await.map_err(unreached)?;
+        let mut records = Recorded::read(&context)
+            .await
+            .map_err(RoundError::unreached)?;
         let copied = copied_configs(&records.all);
         let source = self.read_source(copied.keys().cloned().collect()).await?;
         if source.is_empty() {
@@ -93,7 +89,7 @@ impl Job {
         }
         let groups: Vec<_> = source.iter().map(|(group, _)| Arc::clone(group)).collect();
         let here = read_group_configs(&context.destination, &groups, context.request_timeout).await;
-        let mut here = here.map_err(unreached)?.ok_or_else(|| {
+        let mut here = here.map_err(RoundError::unreached)?.ok_or_else(|| {
             let words = "the destination is older than Kafka 4.0 and has no configs of groups: upgrade it, or name the groups in \
                          mirror.groups.exclude";
             RoundError::Failed(words.to_owned())
@@ -111,12 +107,18 @@ impl Job {
             let keys: BTreeSet<Arc<str>> = values.keys().cloned().collect();
             if !keys.is_subset(&known) {
                 let both = record(&group, &keys | &known);
-                records.write(vec![both]).await.map_err(unreached)?;
+                records
+                    .write(vec![both])
+                    .await
+                    .map_err(RoundError::unreached)?;
             }
             let changes = config_changes(&values, &found, &known);
             if self.alter(&group, &changes).await? && !known.is_subset(&keys) {
                 let rest = record(&group, keys);
-                records.write(vec![rest]).await.map_err(unreached)?;
+                records
+                    .write(vec![rest])
+                    .await
+                    .map_err(RoundError::unreached)?;
             }
         }
         Ok(true)
@@ -131,7 +133,7 @@ impl Job {
         let wanted = |group: &str| self.filter.matches(group);
         let found = find_group_configs(source, wanted, copied.clone().into_iter(), timeout).await;
         let mut groups = Vec::new();
-        for (group, values) in found.map_err(unreached)?.unwrap_or_default() {
+        for (group, values) in found.map_err(RoundError::unreached)?.unwrap_or_default() {
             match values {
                 Ok(values) if values.is_empty() && !copied.contains(&group) => {}
                 Ok(values) => groups.push((group, values)),
@@ -183,9 +185,12 @@ impl Job {
         changes: &[Wanted],
     ) -> Result<Result<(), Refusal>, RoundError> {
         let connection = self.context.destination.any(Lane::Control).await;
-        let (connection, timeout) = (connection.map_err(unreached)?, self.context.request_timeout);
+        let (connection, timeout) = (
+            connection.map_err(RoundError::unreached)?,
+            self.context.request_timeout,
+        );
         let outcome = alter_group_configs(&connection, group, changes, timeout).await;
-        let outcome = outcome.map_err(unreached)?;
+        let outcome = outcome.map_err(RoundError::unreached)?;
         for (key, value) in changes.iter().filter(|_| outcome.is_ok()) {
             let config = in_words(key, value.as_deref());
             info!(mirror = %self.context.mirror, %group, %config, "group config changed");

@@ -7,6 +7,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 use tracing::{debug, info, warn};
 
+use crate::domain::error_chain::chain;
 use crate::domain::status::{JobName, JobStatus};
 use crate::metrics::Metrics;
 
@@ -23,7 +24,13 @@ pub enum RoundError {
     Said(String),
 }
 
-/// A passing error that lasts longer than this is logged.
+impl RoundError {
+    pub(super) fn unreached(error: impl std::error::Error + 'static) -> Self {
+        Self::Unreached(chain(&error).to_string())
+    }
+}
+
+/// A retriable error that lasts longer than this is logged.
 const PASSES_WITHIN: Duration = Duration::from_secs(30);
 
 /// The outcomes of one mirror's jobs in this process.

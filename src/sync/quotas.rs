@@ -13,7 +13,6 @@ use crate::domain::state_topic::state::DesiredState;
 use crate::domain::status::JobName;
 use crate::kafka::admin::AdminError;
 use crate::kafka::cluster::{Lane, Side};
-use crate::kafka::connect::ConnectError;
 use crate::kafka::connection::RequestError;
 use crate::kafka::quotas::{alter_quotas, describe_quotas};
 use crate::sync::context::MirrorContext;
@@ -71,29 +70,25 @@ impl Job {
     /// False if the source does not support quotas.
     async fn copy(&self) -> Result<bool, RoundError> {
         let limit = self.context.request_timeout;
-        let source = self
-            .context
-            .source
-            .any(Lane::Control)
-            .await
-            .map_err(unreached)?;
+        let source = self.context.source.any(Lane::Control).await;
+        let source = source.map_err(RoundError::unreached)?;
         let wanted = match describe_quotas(&source, limit).await {
             Ok(wanted) => wanted,
             Err(AdminError::Request(RequestError::UnsupportedVersion(_))) => return Ok(false),
-            Err(error) => return Err(trouble(&error, Side::Source, "DescribeConfigs")),
+            Err(error) => return Err(round_error(&error, Side::Source, "DescribeConfigs")),
         };
         let destination = self.context.destination.any(Lane::Control).await;
-        let destination = destination.map_err(unreached)?;
+        let destination = destination.map_err(RoundError::unreached)?;
         let here = describe_quotas(&destination, limit)
             .await
-            .map_err(|error| trouble(&error, Side::Destination, "DescribeConfigs"))?;
+            .map_err(|error| round_error(&error, Side::Destination, "DescribeConfigs"))?;
         let changes = quota_changes(&wanted, &here, &self.client_id);
         if changes.is_empty() {
             return Ok(true);
         }
         let altered = alter_quotas(&destination, &changes, limit).await;
         let altered = altered.map_err(|error| {
-            trouble(
+            round_error(
                 &AdminError::Request(error),
                 Side::Destination,
                 "AlterConfigs",
@@ -123,17 +118,13 @@ impl Job {
             }
         }
         refused.map_or(Ok(true), |error| {
-            Err(trouble(&error, Side::Destination, "AlterConfigs"))
+            Err(round_error(&error, Side::Destination, "AlterConfigs"))
         })
     }
 }
 
-fn unreached(error: ConnectError) -> RoundError {
-    RoundError::Unreached(chain(&error).to_string())
-}
-
 /// The error as a message, with a remedy for the operator. `operation` is the ACL operation that the request needs.
-fn trouble(error: &AdminError, side: Side, operation: &str) -> RoundError {
+fn round_error(error: &AdminError, side: Side, operation: &str) -> RoundError {
     let words = chain(error);
     match error {
         AdminError::Request(RequestError::UnsupportedVersion(_)) => RoundError::Failed(format!(
@@ -182,7 +173,7 @@ mod tests {
                 vec!["the source: ", "words"],
             ),
         ] {
-            let trouble = trouble(&refused(code), Side::Source, "DescribeConfigs");
+            let trouble = round_error(&refused(code), Side::Source, "DescribeConfigs");
             let RoundError::Failed(text) = trouble else {
                 panic!("{trouble:?}");
             };

@@ -6,7 +6,6 @@
 //! of the two changes ACLs at a time: a late request of the job must not deny writes to a stopped topic.
 
 use std::collections::BTreeSet;
-use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -16,7 +15,7 @@ use tracing::{debug, info, warn};
 
 use super::acl_error::{AclError, at_destination, is_certain, remedy};
 use super::context::MirrorContext;
-use super::super_user::{Standing, wait_for_rules};
+use super::super_user::{Principal, wait_for_rules};
 use crate::domain::access::acls::AclRule;
 use crate::domain::error_chain::chain;
 use crate::domain::state_topic::values::TopicValue;
@@ -32,7 +31,7 @@ use crate::sync::rounds::{Round, Schedule, rounds};
 use crate::wire::error_code::ErrorCode;
 
 /// Pause between checks of the state topic.
-const LOOK_PAUSE: Duration = Duration::from_millis(500);
+const CHECK_PAUSE: Duration = Duration::from_millis(500);
 
 /// Thousands of ACLs take a while. The next round does the rest.
 const DEADLINE: Duration = Duration::from_secs(300);
@@ -47,20 +46,12 @@ const RETRY_PAUSE: Duration = Duration::from_secs(5);
 const OR_DETECT: &str = "or set mirror.read_only = \"detect\"";
 
 /// Creates and removes the ACLs that make one mirror's topics read-only.
+#[derive(Debug)]
 pub struct ReadOnly {
     context: MirrorContext,
     policy: ReadOnlyPolicy,
     /// Held while ACLs are created or removed.
     turn: Mutex<()>,
-}
-
-impl fmt::Debug for ReadOnly {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("ReadOnly")
-            .field("mirror", &self.context.mirror)
-            .field("policy", &self.policy)
-            .finish_non_exhaustive()
-    }
 }
 
 /// An error that names the first of several refusals.
@@ -214,7 +205,7 @@ impl ReadOnly {
 /// Creates and removes ACLs until the mirror stops.
 pub async fn run(read_only: Arc<ReadOnly>) {
     let schedule = Schedule {
-        interval: LOOK_PAUSE,
+        interval: CHECK_PAUSE,
         deadline: DEADLINE,
     };
     let context = read_only.context.clone();
@@ -222,15 +213,15 @@ pub async fn run(read_only: Arc<ReadOnly>) {
         read_only,
         states_version: context.states.model().watch(),
         context: context.clone(),
-        looks: Looks::new(Instant::now()),
-        standing: None,
+        checks: Checks::new(Instant::now()),
+        principal: None,
     };
     rounds(&context, JobName::ReadOnly, schedule, job).await;
 }
 
 /// When to check the ACLs.
 #[derive(Debug)]
-struct Looks {
+struct Checks {
     /// True after the test ACLs of an earlier process were removed.
     swept: bool,
     /// The latest time of the next check.
@@ -239,7 +230,7 @@ struct Looks {
     open: BTreeSet<Arc<str>>,
 }
 
-impl Looks {
+impl Checks {
     fn new(now: Instant) -> Self {
         Self {
             swept: false,
@@ -271,21 +262,21 @@ struct Job {
     read_only: Arc<ReadOnly>,
     context: MirrorContext,
     states_version: watch::Receiver<u64>,
-    looks: Looks,
+    checks: Checks,
     /// Whether our principal is a super user, and when that was found out.
-    standing: Option<(Standing, Instant)>,
+    principal: Option<(Principal, Instant)>,
 }
 
 impl Round for Job {
     async fn round(&mut self) -> Option<Result<(), RoundError>> {
         let now = Instant::now();
-        let outcome = self.look(now).await?;
-        self.looks.ended(&outcome, Instant::now());
+        let outcome = self.check(now).await?;
+        self.checks.ended(&outcome, Instant::now());
         Some(outcome)
     }
 
     async fn rest(&mut self) {
-        self.looks = Looks::new(Instant::now());
+        self.checks = Checks::new(Instant::now());
     }
 }
 
@@ -295,7 +286,7 @@ fn no_authorizer() -> String {
     )
 }
 
-fn in_words(error: AclError) -> RoundError {
+fn round_error(error: AclError) -> RoundError {
     match error {
         AclError::Round(error) => error,
         AclError::NoAuthorizer(_) => RoundError::Failed(no_authorizer()),
@@ -304,60 +295,53 @@ fn in_words(error: AclError) -> RoundError {
 
 impl Job {
     /// `None` if there is nothing to do, or it is not time.
-    async fn look(&mut self, now: Instant) -> Option<Result<(), RoundError>> {
+    async fn check(&mut self, now: Instant) -> Option<Result<(), RoundError>> {
         let (policy, interval) = (self.read_only.policy, self.context.refresh_interval);
-        if !self.looks.swept {
-            if now < self.looks.next {
+        if !self.checks.swept {
+            if now < self.checks.next {
                 return None;
             }
             match self.context.sweep().await {
-                Ok(()) => self.looks.swept = true,
+                Ok(()) => self.checks.swept = true,
                 Err(error) => {
-                    self.looks.next = now + interval;
-                    return Some(Err(in_words(error)));
+                    self.checks.next = now + interval;
+                    return Some(Err(round_error(error)));
                 }
             }
         }
         // An error means that the sender has ended: there is no news.
         let has_news = self.states_version.has_changed().unwrap_or(false)
             || self.context.topics.has_changed().unwrap_or(false);
-        if !has_news && now < self.looks.next {
+        if !has_news && now < self.checks.next {
             return None;
         }
         let denies = policy == ReadOnlyPolicy::Acl;
         let topics = self.known();
-        let wishes = |denies| {
+        let desired = |denies| {
             topics
                 .iter()
                 .map(move |(topic, value, is_held)| (topic, wish(denies, value, *is_held)))
         };
-        if wishes(denies).all(|(_, wish)| wish == Wish::Nothing) {
-            self.looks.open.clear();
-            self.looks.next = now + interval;
+        if desired(denies).all(|(_, wish)| wish == Wish::Nothing) {
+            self.checks.open.clear();
+            self.checks.next = now + interval;
             self.context.jobs.rest(JobName::ReadOnly);
             return None;
         }
-        let open = wishes(denies).filter(|(_, wish)| matches!(wish, Wish::Deny | Wish::Lift));
+        let open = desired(denies).filter(|(_, wish)| matches!(wish, Wish::Deny | Wish::Lift));
         let open = open.map(|(topic, _)| Arc::clone(topic)).collect();
-        if !self.looks.is_due(open, now, interval) {
+        if !self.checks.is_due(open, now, interval) {
             return None;
         }
-        let hindrance = if denies {
-            match self.hindrance().await {
-                Ok(hindrance) => hindrance,
-                Err(error) => return Some(Err(in_words(error))),
-            }
-        } else {
-            None
+        let outcome = async {
+            let obstacle = if denies { self.obstacle().await? } else { None };
+            let denies = denies && obstacle.is_none();
+            self.work(denies, desired(denies)).await?;
+            obstacle.map_or(Ok(()), |reason| {
+                Err(AclError::Round(RoundError::Failed(reason)))
+            })
         };
-        let denies = denies && hindrance.is_none();
-        if let Err(error) = self.work(denies, wishes(denies)).await {
-            return Some(Err(in_words(error)));
-        }
-        Some(match hindrance {
-            Some(hindrance) => Err(RoundError::Failed(hindrance)),
-            None => Ok(()),
-        })
+        Some(outcome.await.map_err(round_error))
     }
 
     /// The mirror's topics with what the state topic says of each, and whether each is held now.
@@ -375,27 +359,27 @@ impl Job {
     }
 
     /// Why truemirror cannot deny writes; `None` if it can.
-    async fn hindrance(&mut self) -> Result<Option<String>, AclError> {
+    async fn obstacle(&mut self) -> Result<Option<String>, AclError> {
         let brokers = self.context.destination.leaders();
         let is_known = self
-            .standing
+            .principal
             .as_ref()
-            .is_some_and(|(standing, at)| match standing {
+            .is_some_and(|(principal, at)| match principal {
                 // Each broker reads `super.users` from its own file, so a new broker must be tested too.
-                Standing::SuperUser(asked) => brokers.brokers.keys().all(|id| asked.contains(id)),
-                Standing::Ordinary(_) => at.elapsed() < ORDINARY_FOR,
+                Principal::SuperUser(asked) => brokers.brokers.keys().all(|id| asked.contains(id)),
+                Principal::Ordinary(_) => at.elapsed() < ORDINARY_FOR,
             });
         if !is_known {
             let now_ms = (self.context.wall_clock_ms)();
-            let standing = match self.context.standing(now_ms).await {
+            let principal = match self.context.principal(now_ms).await {
                 Err(AclError::NoAuthorizer(_)) => return Ok(Some(no_authorizer())),
-                standing => standing?,
+                principal => principal?,
             };
-            debug!(mirror = %self.context.mirror, ?standing, "what truemirror's principal is at the destination");
-            self.standing = Some((standing, Instant::now()));
+            debug!(mirror = %self.context.mirror, ?principal, "what truemirror's principal is at the destination");
+            self.principal = Some((principal, Instant::now()));
         }
-        Ok(match &self.standing {
-            Some((Standing::Ordinary(words), _)) => Some(format!(
+        Ok(match &self.principal {
+            Some((Principal::Ordinary(words), _)) => Some(format!(
                 "truemirror's principal is no super user at the destination ({words}). An ACL that denies Write would stop \
                  truemirror too, so truemirror creates none: add the principal to super.users of all brokers and controllers, \
                  {OR_DETECT}"
@@ -407,7 +391,7 @@ impl Job {
     async fn work<'t>(
         &self,
         denies: bool,
-        wishes: impl Iterator<Item = (&'t Arc<str>, Wish)> + Send,
+        desired: impl Iterator<Item = (&'t Arc<str>, Wish)> + Send,
     ) -> Result<(), AclError> {
         let connection = self.context.destination.any(Lane::Control).await?;
         let there = if denies {
@@ -418,7 +402,7 @@ impl Job {
         } else {
             BTreeSet::new()
         };
-        let changes = ReadOnlyChanges::between(wishes, &there);
+        let changes = ReadOnlyChanges::between(desired, &there);
         self.read_only.lift(&changes.lift).await?;
         self.read_only.deny(&connection, &changes.deny).await
     }
@@ -433,7 +417,7 @@ mod tests {
     fn rules_are_looked_at_when_there_is_news_and_now_and_then() {
         let interval = Duration::from_secs(30);
         let begin = Instant::now();
-        let mut looks = Looks::new(begin);
+        let mut checks = Checks::new(begin);
         let topics = |names: &str| names.chars().map(|name| name.to_string().into()).collect();
         let at = |seconds| begin + Duration::from_secs(seconds);
         for (seconds, open, due) in [
@@ -448,7 +432,7 @@ mod tests {
             (35, "", false),
             (64, "", true),
         ] {
-            let found = looks.is_due(topics(open), at(seconds), interval);
+            let found = checks.is_due(topics(open), at(seconds), interval);
             assert_eq!(found, due, "{seconds}");
         }
         for (outcome, seconds, due) in [
@@ -458,8 +442,8 @@ mod tests {
             (Ok(()), 75, false),
             (Err(RoundError::Passing("not yet".into())), 75, true),
         ] {
-            looks.ended(&outcome, at(seconds - 5));
-            let found = looks.is_due(topics(""), at(seconds), interval);
+            checks.ended(&outcome, at(seconds - 5));
+            let found = checks.is_due(topics(""), at(seconds), interval);
             assert_eq!(found, due, "{outcome:?}");
         }
     }
@@ -489,7 +473,7 @@ mod tests {
             assert!(words.contains("DENY WRITE on TOPIC t"), "{words}");
             assert!(words.ends_with(remedy), "{words}");
         }
-        let without = in_words(AclError::NoAuthorizer(Side::Destination));
+        let without = round_error(AclError::NoAuthorizer(Side::Destination));
         assert_eq!(without, RoundError::Failed(no_authorizer()));
     }
 }

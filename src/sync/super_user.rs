@@ -33,30 +33,30 @@ use crate::kafka::connection::Connection;
 use crate::wire::error_code::ErrorCode;
 
 /// How long brokers may take to apply a created or removed ACL. Each broker learns of it separately.
-pub(super) const APPLIED_WITHIN: Duration = Duration::from_secs(15);
+const APPLIED_WITHIN: Duration = Duration::from_secs(15);
 
 /// Pauses between checks whether brokers apply it.
-pub(super) const LOOKS: Backoff = Backoff {
+const POLLS: Backoff = Backoff {
     first: Duration::from_millis(20),
     cap: Duration::from_millis(500),
 };
 
 /// Whether our principal is a super user.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Standing {
+pub(super) enum Principal {
     /// ACLs do not apply to it at these brokers.
     SuperUser(BTreeSet<BrokerId>),
     /// ACLs apply to it. The text says how that was found out.
     Ordinary(String),
 }
 
-fn passing(words: String) -> AclError {
+fn retriable(words: String) -> AclError {
     AclError::Round(RoundError::Passing(words))
 }
 
 impl MirrorContext {
     /// Finds out whether our principal is a super user at every reachable broker. `now_ms` is the time, in milliseconds since 1970.
-    pub(super) async fn standing(&self, now_ms: i64) -> Result<Standing, AclError> {
+    pub(super) async fn principal(&self, now_ms: i64) -> Result<Principal, AclError> {
         let timeout = self.request_timeout;
         let connection = self.destination.any(Lane::Control).await?;
         let group = probe_group(random());
@@ -64,38 +64,38 @@ impl MirrorContext {
         match describe_acls_like(&connection, &rule, false, timeout).await {
             Err(error) if error.code() == Some(ErrorCode::CLUSTER_AUTHORIZATION_FAILED) => {
                 let words = "it may not describe ACLs";
-                return Ok(Standing::Ordinary(words.to_owned()));
+                return Ok(Principal::Ordinary(words.to_owned()));
             }
             looked => looked.map_err(|error| at_destination(&error))?,
         };
         let seen = no_super_user(&connection, &group, timeout).await;
         if let Some(words) = seen.map_err(|error| at_destination(&error))? {
-            return Ok(Standing::Ordinary(words));
+            return Ok(Principal::Ordinary(words));
         }
         let mirror = Arc::clone(&self.mirror);
         let rules = vec![rule.clone()];
         let written = self.states.own_acls(mirror, rules, now_ms).await?;
         if written.is_err() {
-            return Err(passing("the mirror is being deleted".to_owned()));
+            return Err(retriable("the mirror is being deleted".to_owned()));
         }
-        let found = self.deny_and_ask(&connection, &group, &rule).await;
+        let found = self.deny_and_probe(&connection, &group, &rule).await;
         // Remove the test ACL after every outcome.
         self.remove(&connection, &[rule]).await?;
         found
     }
 
-    async fn deny_and_ask(
+    async fn deny_and_probe(
         &self,
         connection: &Connection,
         group: &Arc<str>,
         rule: &AclRule,
-    ) -> Result<Standing, AclError> {
+    ) -> Result<Principal, AclError> {
         let created = create_acls(connection, std::slice::from_ref(rule), self.request_timeout);
         let created = created.await.map_err(|error| at_destination(&error))?;
         if let Some(Err(refusal)) = created.into_iter().next() {
             if refusal.code == ErrorCode::CLUSTER_AUTHORIZATION_FAILED {
                 let words = "it may not create ACLs";
-                return Ok(Standing::Ordinary(words.to_owned()));
+                return Ok(Principal::Ordinary(words.to_owned()));
             }
             let words = format!("cannot create {rule}: {refusal}");
             return Err(AclError::Round(RoundError::Failed(words)));
@@ -114,7 +114,7 @@ impl MirrorContext {
                 let words = format!(
                     "an ACL that denies access to everybody applies to it at broker {broker}"
                 );
-                return Ok(Standing::Ordinary(words));
+                return Ok(Principal::Ordinary(words));
             }
             asked.insert(broker);
         }
@@ -123,7 +123,7 @@ impl MirrorContext {
                 "no broker of the destination can be asked".to_owned(),
             )));
         }
-        Ok(Standing::SuperUser(asked))
+        Ok(Principal::SuperUser(asked))
     }
 
     /// Waits until a broker applies the test ACL. True if the broker lets us describe the group all the same.
@@ -142,7 +142,7 @@ impl MirrorContext {
         let there = describe_acls_like(connection, rule, false, self.request_timeout).await;
         let there = there.map_err(|error| at_destination(&error))?;
         if !there.contains(rule) {
-            return Err(passing(format!("somebody has removed {rule}")));
+            return Err(retriable(format!("somebody has removed {rule}")));
         }
         Ok(may)
     }
@@ -190,7 +190,7 @@ pub(super) async fn wait_for_rules(
     };
     let of_any_name = rules.len() > 1;
     let deadline = Instant::now() + APPLIED_WITHIN;
-    let mut looks = 0_u32;
+    let mut polls = 0_u32;
     loop {
         let there = describe_acls_like(connection, first, of_any_name, request_timeout).await;
         let there = there.map_err(|error| at_destination(&error))?;
@@ -198,11 +198,11 @@ pub(super) async fn wait_for_rules(
             return Ok(());
         }
         if Instant::now() >= deadline {
-            return Err(passing(format!(
+            return Err(retriable(format!(
                 "a broker of the destination has not applied a change of ACLs yet, such as {first}"
             )));
         }
-        looks = looks.saturating_add(1);
-        sleep(LOOKS.pause(looks, random())).await;
+        polls = polls.saturating_add(1);
+        sleep(POLLS.pause(polls, random())).await;
     }
 }

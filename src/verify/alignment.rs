@@ -4,6 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use self::AlignError::Unreadable;
 use super::compared::{Compared, may_be_compaction};
 use super::{BothTopics, VerifyOptions, read_ends};
 use crate::domain::append::is_of_truemirror;
@@ -77,20 +78,29 @@ pub(crate) struct Agreed {
     pub(crate) left_out: Vec<Hidden>,
 }
 
-/// The reason why one side could not be read.
-struct Unreadable(String);
+/// Why two logs are not known to agree.
+enum AlignError {
+    Differs(AlignFailure),
+    /// One side could not be read.
+    Unreadable(String),
+}
 
-impl<E: std::error::Error + 'static> From<E> for Unreadable {
+/// Ends the comparison if there is a `failure`.
+fn ensure(failure: Option<AlignFailure>) -> Result<(), AlignError> {
+    failure.map_or(Ok(()), |failure| Err(AlignError::Differs(failure)))
+}
+
+impl<E: std::error::Error + 'static> From<E> for AlignError {
     fn from(error: E) -> Self {
-        Self(chain(&error).to_string())
+        Self::Unreadable(chain(&error).to_string())
     }
 }
 
 /// Compares the two logs: the end of the destination's log, or all of it if that end has batches of other producers.
 pub(crate) async fn align(question: Question) -> Alignment {
     match question.compare().await {
-        Ok(Ok(agreed)) => Alignment::Equal(agreed),
-        Ok(Err(failure)) => Alignment::Stop(failure),
+        Ok(agreed) => Alignment::Equal(agreed),
+        Err(AlignError::Differs(failure)) => Alignment::Stop(failure),
         Err(Unreadable(words)) => Alignment::Unavailable(words),
     }
 }
@@ -122,7 +132,7 @@ pub(crate) async fn writer_at(
 }
 
 impl Question {
-    async fn compare(&self) -> Result<Result<Agreed, AlignFailure>, Unreadable> {
+    async fn compare(&self) -> Result<Agreed, AlignError> {
         let leader_epoch = self.source_leader_epoch();
         let ends = self.ends().await?;
         let (source_end, end) = (ends.source_log_end_offset, ends.destination_log_end_offset);
@@ -130,7 +140,9 @@ impl Question {
             return self.compare_ends(ends, leader_epoch).await;
         }
         if !self.may_wait_behind_stop().await? {
-            return Ok(Err(AlignFailure::AheadByStop { source_end }));
+            return Err(AlignError::Differs(AlignFailure::AheadByStop {
+                source_end,
+            }));
         }
         let shorter = Self {
             destination_log_end_offset: source_end,
@@ -143,17 +155,17 @@ impl Question {
             ..ends
         };
         let agreed = shorter.compare_ends(ends, leader_epoch).await?;
-        Ok(agreed.map(|agreed| Agreed {
+        Ok(Agreed {
             destination_log_start_offset: start,
             destination_log_end_offset: end,
             source_ends_at: Some(source_end),
             unread: false,
             ..agreed
-        }))
+        })
     }
 
     /// True if the destination has nothing but control records of a stop behind the source's end.
-    async fn is_ahead_by_stop(&self, ends: &Ends) -> Result<bool, Unreadable> {
+    async fn is_ahead_by_stop(&self, ends: &Ends) -> Result<bool, AlignError> {
         let (source_end, end) = (ends.source_log_end_offset, ends.destination_log_end_offset);
         let is_recorded = self.shared.is_of_stop(source_end)
             && self.shared.is_of_stop(end.saturating_sub(1))
@@ -173,7 +185,7 @@ impl Question {
 
     /// True if the mirror goes on until the source gets a record at the offset of the stop's control record. It does not if clients have
     /// written to another partition since the stop: the topic is theirs, and must keep its configs.
-    async fn may_wait_behind_stop(&self) -> Result<bool, Unreadable> {
+    async fn may_wait_behind_stop(&self) -> Result<bool, AlignError> {
         let Some(stopped) = &self.stopped_ends else {
             return Ok(false);
         };
@@ -203,7 +215,7 @@ impl Question {
         &self,
         ends: Ends,
         leader_epoch: LeaderEpoch,
-    ) -> Result<Result<Agreed, AlignFailure>, Unreadable> {
+    ) -> Result<Agreed, AlignError> {
         let (start, end) = (
             ends.destination_log_start_offset,
             ends.destination_log_end_offset,
@@ -226,8 +238,8 @@ impl Question {
         };
         let judged = self.shared.without_removed(ends);
         let from = match first_look(&judged, ahead_by.unwrap_or(ProducerId::NONE)) {
-            FirstLook::Empty => return Ok(Ok(agreed)),
-            FirstLook::Stop(failure) => return Ok(Err(failure)),
+            FirstLook::Empty => return Ok(agreed),
+            FirstLook::Stop(failure) => return Err(AlignError::Differs(failure)),
             FirstLook::Below => {
                 agreed.unread = start >= end || self.is_prefix(start).await?;
                 end
@@ -236,20 +248,19 @@ impl Question {
         };
         let mut is_proved = false;
         if from < end {
-            let mut found = self.compare_from(from, false).await?;
+            let mut found = self.compare_from(from, false).await;
             // Each side of a compacted topic may lack records that the other still has.
-            if found.as_ref().is_err_and(may_be_compaction) && self.is_compacted().await? {
-                found = self.compare_from(from, true).await?;
+            if matches!(&found, Err(AlignError::Differs(failure)) if may_be_compaction(failure))
+                && self.is_compacted().await?
+            {
+                found = self.compare_from(from, true).await;
             }
-            if self.source_leader_epoch() != leader_epoch {
-                return Err(Unreadable(
-                    "the leader at the source changed during the comparison".to_owned(),
-                ));
+            let was_read = !matches!(found, Err(Unreadable(_)));
+            if was_read && self.source_leader_epoch() != leader_epoch {
+                let message = "the leader at the source changed during the comparison";
+                return Err(Unreadable(message.to_owned()));
             }
-            let found = match found {
-                Ok(found) => found,
-                Err(failure) => return Ok(Err(failure)),
-            };
+            let found = found?;
             // Behind the last batch, the epoch of removed records is unknown. The epoch of the leader that was asked is right, because the
             // removed records are part of its log.
             agreed.source_epoch = match found.source_end >= end {
@@ -258,14 +269,14 @@ impl Question {
             };
             (agreed.left_out, is_proved) = (found.left_out, found.is_proved);
         }
-        if !is_proved && let Some(failure) = self.uncompared(&ends).await? {
-            return Ok(Err(failure));
+        if !is_proved {
+            ensure(self.uncompared(&ends).await?)?;
         }
-        Ok(Ok(agreed))
+        Ok(agreed)
     }
 
     /// Judges the destination's records below the source's log start, which the mirror would remove. No equal record vouches for them.
-    async fn uncompared(&self, ends: &Ends) -> Result<Option<AlignFailure>, Unreadable> {
+    async fn uncompared(&self, ends: &Ends) -> Result<Option<AlignFailure>, AlignError> {
         let (source_start, start) = (
             ends.source_log_start_offset,
             ends.destination_log_start_offset,
@@ -318,20 +329,15 @@ impl Question {
         }
     }
 
-    async fn compare_from(
-        &self,
-        from: i64,
-        compacted: bool,
-    ) -> Result<Result<Compared, AlignFailure>, Unreadable> {
+    async fn compare_from(&self, from: i64, compacted: bool) -> Result<Compared, AlignError> {
         match self.compare_tail(from, compacted).await? {
-            Ok(Some(compared)) => Ok(Ok(compared)),
-            Ok(None) => self.compare_all(from, compacted).await,
-            Err(failure) => Ok(Err(failure)),
+            Some(compared) => Ok(compared),
+            None => self.compare_all(from, compacted).await,
         }
     }
 
     /// True if the destination begins with the filler of a prefix.
-    async fn is_prefix(&self, log_start_offset: i64) -> Result<bool, Unreadable> {
+    async fn is_prefix(&self, log_start_offset: i64) -> Result<bool, AlignError> {
         let mut reader = self.reader(&self.destination, log_start_offset);
         let batch = reader.next().await?;
         let mut records = batch.into_iter().flat_map(|batch| batch.records);
@@ -349,7 +355,7 @@ impl Question {
 
     /// The producer of a batch. A damaged batch has none. If the broker does not answer in time, the comparison ends, because the producer
     /// may still be truemirror.
-    async fn writer_at(&self, offset: i64) -> Result<Option<ProducerId>, Unreadable> {
+    async fn writer_at(&self, offset: i64) -> Result<Option<ProducerId>, AlignError> {
         let (topic_id, partition) = (self.destination_topic_id, &self.partition);
         match writer_at(&self.destination, partition, topic_id, offset).await {
             Ok(writer) => Ok(writer),
@@ -359,30 +365,22 @@ impl Question {
     }
 
     /// True if the source cleans the topic by key.
-    async fn is_compacted(&self) -> Result<bool, Unreadable> {
-        let connection = self.source.any(Lane::Control).await;
-        let connection = connection?;
+    async fn is_compacted(&self) -> Result<bool, AlignError> {
+        let connection = self.source.any(Lane::Control).await?;
         let topics = [Arc::clone(&self.partition.topic)];
-        let found = describe_configs(&connection, &topics, self.timeout.min(PATIENCE)).await;
-        let found = found?;
+        let found = describe_configs(&connection, &topics, self.timeout.min(PATIENCE)).await?;
         // Without the permission to read configs, both sides must have the same records.
         let configs = found.into_iter().find_map(|(_, configs)| configs.ok());
         let policy = configs.and_then(|configs| configs.get("cleanup.policy")?.value.clone());
         Ok(policy.is_some_and(|policy| policy.contains("compact")))
     }
 
-    async fn ends(&self) -> Result<Ends, Unreadable> {
+    async fn ends(&self) -> Result<Ends, AlignError> {
         // The destination comes first: its log start follows the source's, so it is then never the higher one by chance.
         let (start, stable) = self
-            .two(
-                &self.destination,
-                OffsetKind::LogStart,
-                OffsetKind::LastStable,
-            )
+            .start_and(&self.destination, OffsetKind::LastStable)
             .await?;
-        let (source_start, source_end) = self
-            .two(&self.source, OffsetKind::LogStart, OffsetKind::LogEnd)
-            .await?;
+        let (source_start, source_end) = self.start_and(&self.source, OffsetKind::LogEnd).await?;
         Ok(Ends {
             source_log_start_offset: source_start,
             source_log_end_offset: source_end,
@@ -392,12 +390,12 @@ impl Question {
         })
     }
 
-    async fn two(
+    /// The log start and one other offset.
+    async fn start_and(
         &self,
         cluster: &Cluster,
-        one: OffsetKind,
         other: OffsetKind,
-    ) -> Result<(i64, i64), Unreadable> {
+    ) -> Result<(i64, i64), AlignError> {
         let side = cluster.side();
         let Some((broker, epoch)) = cluster.leader(&self.partition) else {
             return Err(Unreadable(format!(
@@ -407,7 +405,12 @@ impl Question {
         let connection = cluster.broker(broker, Lane::Compare).await?;
         let parts = [(self.partition.clone(), epoch)];
         let (one, other) = futures::join!(
-            list_offsets(&connection, one, &parts, self.timeout.min(PATIENCE)),
+            list_offsets(
+                &connection,
+                OffsetKind::LogStart,
+                &parts,
+                self.timeout.min(PATIENCE)
+            ),
             list_offsets(&connection, other, &parts, self.timeout.min(PATIENCE)),
         );
         let offset = |mut answers: Vec<(_, Result<ListedOffset, _>)>| {
@@ -422,7 +425,7 @@ impl Question {
         &self,
         floor: i64,
         compacted: bool,
-    ) -> Result<Result<Option<Compared>, AlignFailure>, Unreadable> {
+    ) -> Result<Option<Compared>, AlignError> {
         let end = self.destination_log_end_offset;
         // A stop looks for the transactions that it has left out, so it reads as far back as it can.
         let enough_bytes = if self.stops { usize::MAX } else { PROOF_BYTES };
@@ -438,15 +441,13 @@ impl Question {
         .await?;
         let mut ownership = self.ownership();
         for batch in &window.batches {
-            if let Err(failure) = ownership.see(batch.base_offset, batch.producer_id) {
-                return Ok(Err(failure));
-            }
+            ensure(ownership.see(batch.base_offset, batch.producer_id).err())?;
         }
         // An earlier stop can have left out a transaction below the window, which the source has committed since.
         let is_short = !self.is_adopted() && self.shared.fact.is_some();
         let is_short = is_short && window.from > self.shared.below.max(floor);
         if is_short || ownership.met_foreign() && self.shared.adopted_below.is_none() {
-            return Ok(Ok(None));
+            return Ok(None);
         }
         // The first batch of the source may begin far below the window.
         let source_bytes = window.stored_bytes().saturating_mul(2);
@@ -460,27 +461,18 @@ impl Question {
                 let Some(batch) = theirs.next() else { break };
                 compared.take_destination(batch);
             }
-            if let Some(failure) = compared.take_source(batch) {
-                return Ok(Err(failure));
-            }
+            ensure(compared.take_source(batch))?;
         }
         theirs.for_each(|batch| compared.take_destination(batch));
         // All batches were copied or compared before, so compaction removed the records that one side lacks.
-        Ok(match compared.finish() {
-            Some(failure) => Err(failure),
-            None => Ok(Some(compared)),
-        })
+        ensure(compared.finish())?;
+        Ok(Some(compared))
     }
 
     /// Compares all records. Batches of other producers can be adopted if they have the source's records.
-    async fn compare_all(
-        &self,
-        from: i64,
-        compacted: bool,
-    ) -> Result<Result<Compared, AlignFailure>, Unreadable> {
+    async fn compare_all(&self, from: i64, compacted: bool) -> Result<Compared, AlignError> {
         let end = self.destination_log_end_offset;
-        let proof = proof_start(self.reader(&self.destination, from), self.shared.below).await;
-        let from = proof?;
+        let from = proof_start(self.reader(&self.destination, from), self.shared.below).await?;
         let mut source = self.reader(&self.source, from).sparing();
         let mut destination = self.reader(&self.destination, from);
         let mut ownership = self.ownership();
@@ -490,43 +482,31 @@ impl Question {
             while let Some(theirs) =
                 next.take_if(|_| compared.destination_end < batch.end_offset.min(end))
             {
-                if let Err(failure) = ownership.see(theirs.base_offset, theirs.producer_id) {
-                    return Ok(Err(failure));
-                }
+                ensure(ownership.see(theirs.base_offset, theirs.producer_id).err())?;
                 compared.take_destination(theirs);
                 next = destination.next().await?;
             }
-            if let Some(failure) = compared.take_source(batch) {
-                return Ok(Err(failure));
-            }
+            ensure(compared.take_source(batch))?;
         }
         while let Some(theirs) = next {
-            if let Err(failure) = ownership.see(theirs.base_offset, theirs.producer_id) {
-                return Ok(Err(failure));
-            }
+            ensure(ownership.see(theirs.base_offset, theirs.producer_id).err())?;
             compared.take_destination(theirs);
             next = destination.next().await?;
         }
-        if let Some(failure) = compared.finish() {
-            return Ok(Err(failure));
-        }
-        Ok(match self.lacking_for_good(&mut compared).await? {
-            Some(failure) => Err(failure),
-            None => Ok(compared),
-        })
+        ensure(compared.finish())?;
+        ensure(self.lacking_for_good(&mut compared).await?)?;
+        Ok(compared)
     }
 
     /// Finds a record that one side of a compacted topic lacks, although that side has no later record of the same key.
     async fn lacking_for_good(
         &self,
         compared: &mut Compared,
-    ) -> Result<Option<AlignFailure>, Unreadable> {
+    ) -> Result<Option<AlignFailure>, AlignError> {
         let comparer = &mut compared.comparer;
         if comparer.lacks(Side::Source) {
             // The later record may lie where the destination has nothing yet.
-            let (_, end) = self
-                .two(&self.source, OffsetKind::LogStart, OffsetKind::LastStable)
-                .await?;
+            let (_, end) = self.start_and(&self.source, OffsetKind::LastStable).await?;
             let range = self.destination_log_end_offset..end;
             let mut reader = VisibleReader::new(
                 self.source.clone(),
@@ -535,8 +515,7 @@ impl Question {
                 range,
                 self.options(true),
             );
-            let read = comparer.look_ahead(Side::Source, &mut reader).await;
-            read?;
+            comparer.look_ahead(Side::Source, &mut reader).await?;
         }
         let Some((offset, lacks)) = comparer.lacking() else {
             return Ok(comparer.overflowed().then_some(AlignFailure::TooManyKeys));

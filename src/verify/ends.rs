@@ -46,17 +46,19 @@ pub async fn read_ends(
                 None => failed.push((tp, "the partition has no leader".to_owned())),
             }
         }
-        for (leader, asked) in by_leader {
-            for (tp, answer) in ask_leader(cluster, leader, asked, options).await {
-                match answer {
-                    Ok(ends) => {
-                        settled.insert(tp, Ok(ends));
-                    }
-                    Err(Refused { words, passes }) if passes => failed.push((tp, words)),
-                    Err(Refused { words, .. }) => {
-                        settled.insert(tp, Err(words));
+        for (leader, parts) in by_leader {
+            match list_ends(cluster, leader, &parts, options).await {
+                Ok(found) => {
+                    for (tp, ends) in found {
+                        match ends {
+                            Err(error) if is_retriable(&error) => {
+                                failed.push((tp, error.to_string()))
+                            }
+                            ends => settled.extend([(tp, ends.map_err(|error| error.to_string()))]),
+                        }
                     }
                 }
+                Err(error) => failed.extend(parts.into_iter().map(|(tp, _)| (tp, error.clone()))),
             }
         }
         let pause = backoff.pause(rounds, random());
@@ -77,48 +79,30 @@ pub async fn read_ends(
     }
 }
 
-struct Refused {
-    words: String,
-    passes: bool,
+fn is_retriable(error: &PartitionError) -> bool {
+    match error {
+        PartitionError::Refused { code, .. } => may_pass(*code),
+        PartitionError::LeftOut => true,
+    }
 }
 
-type Answers = Vec<(TopicPartition, Result<Ends, Refused>)>;
-
-async fn ask_leader(
+/// The ends at one leader. A request that fails as a whole is retriable.
+async fn list_ends(
     cluster: &Cluster,
     leader: BrokerId,
-    asked: Vec<(TopicPartition, LeaderEpoch)>,
+    parts: &[(TopicPartition, LeaderEpoch)],
     options: &VerifyOptions,
-) -> Answers {
-    let all_failed = |asked: Vec<(TopicPartition, LeaderEpoch)>, words: String| {
-        let refused = asked.into_iter().map(|(tp, _)| {
-            let words = words.clone();
-            (
-                tp,
-                Err(Refused {
-                    words,
-                    passes: true,
-                }),
-            )
-        });
-        refused.collect()
-    };
-    let connection = match cluster.broker(leader, Lane::Control).await {
-        Ok(connection) => connection,
-        Err(error) => return all_failed(asked, chain(&error).to_string()),
-    };
-    let mut ends: BTreeMap<TopicPartition, Result<Ends, Refused>> = BTreeMap::new();
+) -> Result<BTreeMap<TopicPartition, Result<Ends, PartitionError>>, String> {
+    let connection = cluster.broker(leader, Lane::Control).await;
+    let connection = connection.map_err(|error| chain(&error).to_string())?;
+    let mut ends = BTreeMap::new();
     for kind in [
         OffsetKind::LogStart,
         OffsetKind::HighWatermark,
         OffsetKind::LastStable,
     ] {
-        let answers = list_offsets(&connection, kind, &asked, options.request_timeout).await;
-        let answers = match answers {
-            Ok(answers) => answers,
-            Err(error) => return all_failed(asked, chain(&error).to_string()),
-        };
-        for (tp, answer) in answers {
+        let answers = list_offsets(&connection, kind, parts, options.request_timeout).await;
+        for (tp, answer) in answers.map_err(|error| chain(&error).to_string())? {
             let entry = ends.entry(tp).or_insert_with(|| Ok(Ends::default()));
             match (&mut *entry, answer) {
                 (Ok(ends), Ok(listed)) => {
@@ -129,17 +113,10 @@ async fn ask_leader(
                     };
                     *field = listed.offset;
                 }
-                (Ok(_), Err(fault)) => {
-                    let passes = match &fault {
-                        PartitionError::Refused { code, .. } => may_pass(*code),
-                        PartitionError::LeftOut => true,
-                    };
-                    let words = fault.to_string();
-                    *entry = Err(Refused { words, passes });
-                }
+                (Ok(_), Err(error)) => *entry = Err(error),
                 (Err(_), _) => {}
             }
         }
     }
-    ends.into_iter().collect()
+    Ok(ends)
 }

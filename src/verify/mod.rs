@@ -34,7 +34,6 @@ use crate::domain::records::align::Shared;
 use crate::domain::types::{TopicId, TopicPartition};
 use crate::kafka::admin::{AdminError, describe_configs};
 use crate::kafka::cluster::{Cluster, ClusterError, Lane, Metadata, TopicMetadata, Topics};
-use crate::kafka::connect::ConnectError;
 
 /// Topics whose configs one request asks for.
 const CONFIGS_AT_ONCE: usize = 200;
@@ -131,6 +130,7 @@ pub enum VerifyError {
 /// Compares every topic for which `wanted` is true, up to the ends that both sides have at the start. Internal topics are
 /// left out.
 ///
+/// # Errors
 /// If a cluster does not list its topics. Errors of one partition are in its report.
 pub async fn verify(
     source: &Cluster,
@@ -309,11 +309,10 @@ async fn compacted_topics(
         for names in topics.chunks(CONFIGS_AT_ONCE) {
             if let Err(error) = add_compacted(cluster, names, options, &mut compacted).await {
                 notes.push(format!(
-                    "the {} does not show the configs of {} topics ({}); truemirror treats them as not compacted, unless the \
+                    "the {} does not show the configs of {} topics ({error}); truemirror treats them as not compacted, unless the \
                      other side shows that they are",
                     cluster.side(),
-                    names.len(),
-                    chain(&error)
+                    names.len()
                 ));
             }
         }
@@ -321,26 +320,17 @@ async fn compacted_topics(
     (compacted, notes)
 }
 
-#[derive(Debug, thiserror::Error)]
-enum ConfigsError {
-    #[error(transparent)]
-    Connect(#[from] ConnectError),
-    #[error(transparent)]
-    Admin(#[from] AdminError),
-    #[error("{topic}: {reason}")]
-    Refused { topic: Arc<str>, reason: String },
-}
-
+/// Adds the topics that `cluster` compacts. The error is a message.
 async fn add_compacted(
     cluster: &Cluster,
     names: &[Arc<str>],
     options: &VerifyOptions,
     compacted: &mut BTreeSet<Arc<str>>,
-) -> Result<(), ConfigsError> {
-    let connection = cluster.any(Lane::Control).await?;
-    let answers = describe_configs(&connection, names, options.request_timeout)
-        .await
-        .map_err(AdminError::from)?;
+) -> Result<(), String> {
+    let connection = cluster.any(Lane::Control).await;
+    let connection = connection.map_err(|error| chain(&error).to_string())?;
+    let answers = describe_configs(&connection, names, options.request_timeout).await;
+    let answers = answers.map_err(|error| chain(&AdminError::from(error)).to_string())?;
     let mut refused = None;
     for (topic, configs) in answers {
         match configs {
@@ -351,12 +341,7 @@ async fn add_compacted(
                     compacted.insert(topic);
                 }
             }
-            Err(refusal) => {
-                refused = Some(ConfigsError::Refused {
-                    topic,
-                    reason: refusal.to_string(),
-                });
-            }
+            Err(refusal) => refused = Some(format!("{topic}: {refusal}")),
         }
     }
     refused.map_or(Ok(()), Err)

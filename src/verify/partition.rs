@@ -3,7 +3,7 @@
 use super::ends::Ends;
 use super::pass::{Counted, MISSING, Pass, SURPLUS, Unread};
 use super::report::{Difference, LogRange, Outcome, PartitionReport};
-use super::sides::{Sides, ends_of};
+use super::sides::{Sides, both_ends, ends_of};
 use crate::domain::error_chain::chain;
 use crate::domain::records::align::Shared;
 use crate::kafka::cluster::Side;
@@ -128,9 +128,12 @@ impl Job {
                 Err(unread) if trimmed(&unread) && restarts < RESTARTS => {
                     drop(counted);
                     restarts = restarts.saturating_add(1);
-                    if let Err(reason) = self.read_ends_again().await {
-                        report.outcome = Outcome::Unreadable { reason };
-                        break report;
+                    match both_ends(&self.sides).await {
+                        Ok(ends) => (self.source_ends, self.destination_ends) = ends,
+                        Err(reason) => {
+                            report.outcome = Outcome::Unreadable { reason };
+                            break report;
+                        }
                     }
                 }
                 Err(unread) => {
@@ -156,17 +159,6 @@ impl Job {
             ));
         }
         report
-    }
-
-    async fn read_ends_again(&mut self) -> Result<(), String> {
-        let sides = &self.sides;
-        for (cluster, ends) in [
-            (&sides.destination, &mut self.destination_ends),
-            (&sides.source, &mut self.source_ends),
-        ] {
-            *ends = ends_of(cluster, sides).await?;
-        }
-        Ok(())
     }
 
     async fn compare(
@@ -332,8 +324,7 @@ impl Job {
                 reason: MISSING.to_owned(),
                 source: words,
                 destination: Some(nothing),
-                destination_producer_id: None,
-                only_at_destination: false,
+                ..Difference::default()
             },
             Side::Source => Difference {
                 offset: Some(offset),
@@ -353,13 +344,8 @@ impl Job {
         ahead: LogRange,
         report: &mut PartitionReport,
     ) -> Result<Option<Difference>, Unread> {
-        let side = Side::Destination;
-        let mut reader = self.sides.reader(side, ahead, false);
-        loop {
-            let read = reader.next().await;
-            let Some(batch) = read.map_err(|error| Unread { side, error })? else {
-                break;
-            };
+        let mut reader = self.sides.reader(Side::Destination, ahead, false);
+        while let Some(batch) = reader.next().await.map_err(Unread::destination)? {
             if let Some(record) = batch.records.first() {
                 return Ok(Some(Difference {
                     offset: Some(record.offset),

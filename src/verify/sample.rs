@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use super::partition::Job;
 use super::report::{LogRange, Outcome, PartitionReport};
-use super::sides::{Sides, ends_of};
+use super::sides::{Sides, both_ends};
 use super::{Progress, VerifyOptions, compacted_topics};
 use crate::domain::records::align::Shared;
 use crate::domain::types::{TopicId, TopicPartition};
@@ -46,16 +46,11 @@ impl Sample {
             options: self.options,
             progress: Arc::new(Progress::default()),
         };
-        let unreadable =
-            |reason| PartitionReport::new(&sides.partition, Outcome::Unreadable { reason });
-        // Read the destination's ends first: a mirror at work then never seems to be ahead.
-        let destination_ends = match ends_of(&sides.destination, &sides).await {
+        let (source_ends, destination_ends) = match both_ends(&sides).await {
             Ok(ends) => ends,
-            Err(reason) => return unreadable(reason),
-        };
-        let source_ends = match ends_of(&sides.source, &sides).await {
-            Ok(ends) => ends,
-            Err(reason) => return unreadable(reason),
+            Err(reason) => {
+                return PartitionReport::new(&sides.partition, Outcome::Unreadable { reason });
+            }
         };
         let job = Job {
             sample: Some(self.offsets),

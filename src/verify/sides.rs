@@ -57,6 +57,12 @@ impl Sides {
     }
 }
 
+/// The ends at the source and at the destination. Reads the destination first: a mirror at work then never seems to be ahead.
+pub(super) async fn both_ends(sides: &Sides) -> Result<(Ends, Ends), String> {
+    let destination = ends_of(&sides.destination, sides).await?;
+    Ok((ends_of(&sides.source, sides).await?, destination))
+}
+
 pub(super) async fn ends_of(cluster: &Cluster, sides: &Sides) -> Result<Ends, String> {
     let asked = [sides.partition.clone()];
     let mut found = read_ends(cluster, &asked, &sides.options).await;

@@ -199,7 +199,7 @@ async fn is_compacted(sides: &Sides) -> Result<bool, NoSurplus> {
     for cluster in [&sides.source, &sides.destination] {
         let asked = add_compacted(cluster, &topics, &sides.options, &mut compacted).await;
         asked.map_err(|error| {
-            let (side, error) = (cluster.side(), chain(&error));
+            let side = cluster.side();
             NoSurplus(format!(
                 "the {side} does not say whether the topic is compacted: {error}"
             ))

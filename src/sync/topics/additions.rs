@@ -1,5 +1,5 @@
-//! Follows stops that wait for new partitions of the source: lists the source at once, and ends the wait. Must not decide how long a stop
-//! waits: `domain::failover::additions` does.
+//! Follows stops that wait for new partitions of the source, and ends their wait. Must not decide how long a stop waits:
+//! `domain::failover::additions` does.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -8,15 +8,13 @@ use std::time::Duration;
 use tokio::time::Instant;
 use tracing::warn;
 
-use super::stage::count;
-use super::{Keeper, Listed, Outcome};
+use super::context::Context;
+use super::describe::count;
+use super::events::{Effect, Event, Listing};
+use super::table::TopicTable;
+use super::topic::Topic;
 use crate::domain::failover::additions::{Wait, is_new};
-use crate::domain::state_topic::state::{DesiredState, PartitionState};
-use crate::domain::state_topic::values::MirrorPartition;
 use crate::domain::topics::desired::TopicGate;
-
-/// The pause between checks of waiting stops.
-const CHECKS: Duration = Duration::from_millis(100);
 
 /// The pause between listings while a stop waits. Each process must see the new partitions at the destination.
 const LISTINGS: Duration = Duration::from_millis(500);
@@ -35,18 +33,22 @@ struct Waiting {
 pub(super) struct Additions {
     stops: BTreeMap<Arc<str>, Waiting>,
     /// The start of the last listing.
-    pub(super) listing_began: Option<Instant>,
+    listing_began: Option<Instant>,
     /// The end of a wait is being written.
     is_writing: bool,
 }
 
 impl Additions {
-    /// Takes a listing. A listing that began before a stop says nothing about this stop.
-    pub(super) fn listed(&mut self, listed: &Listed) {
+    pub(super) fn listing_started(&mut self) {
+        self.listing_began = Some(Instant::now());
+    }
+
+    /// Takes a listing of the source. A listing that began before a stop says nothing about this stop.
+    pub(super) fn listed(&mut self, source: &Listing) {
         let began = self.listing_began;
         let stops = self.stops.iter_mut();
         for (name, stop) in stops.filter(|(_, stop)| began >= Some(stop.since)) {
-            match &listed.source {
+            match source {
                 Ok(source) => {
                     stop.failed_listings = 0;
                     stop.listed = Some(source.topics.get(name).map_or(0, count));
@@ -59,109 +61,88 @@ impl Additions {
     pub(super) fn written(&mut self) {
         self.is_writing = false;
     }
-}
 
-impl Keeper {
-    /// The desired state for creating, widening and holding a topic. A topic counts as mirrored while its stop waits for new partitions.
-    pub(super) fn prepared_for(&self, name: &Arc<str>) -> DesiredState {
-        let remembered = self.stage.states.model().topic(&self.stage.mirror, name);
-        let remembered = remembered.unwrap_or_default();
-        remembered.desired_of(PartitionState::Unknown)
-    }
-
-    /// Takes the partitions that a stop has added if this process missed the wait. It may become their owner.
-    pub(super) fn follow_added(&mut self, name: &Arc<str>) {
-        let (model, mirror) = (self.stage.states.model(), &self.stage.mirror);
-        let Some(topic) = self.topics.get_mut(name).filter(|topic| topic.ready) else {
-            return;
-        };
-        let partitions = &mut topic.entry.partitions;
-        while (model.partition(&MirrorPartition::new(mirror, name, *partitions)))
-            .is_some_and(|value| !is_new(value.state) && value.state != PartitionState::Stopped)
-        {
-            *partitions = partitions.saturating_add(1);
-        }
-    }
-
-    /// Finds the waiting stops. The mirror's coordinator also ends their wait.
-    pub(super) fn follow_additions(&mut self) {
-        let now = Instant::now();
-        let mut topics = self.stage.states.model().topics(&self.stage.mirror);
+    /// Finds the waiting stops. Returns the longest pause before the next listing, or `None` if no stop waits.
+    pub(super) fn update(&mut self, context: &Context) -> Option<Duration> {
+        let mut topics = context.records();
         topics.retain(|_, topic| topic.stop_adds.is_some());
-        let stops = &mut self.additions.stops;
-        stops.retain(|name, _| topics.contains_key(name));
-        if topics.is_empty() {
-            return;
-        }
-        let is_news = topics.len() > stops.len();
+        self.stops.retain(|name, _| topics.contains_key(name));
+        let has_new = topics.len() > self.stops.len();
+        let since = Instant::now();
         for name in topics.into_keys() {
-            stops.entry(name).or_insert(Waiting {
-                since: now,
+            self.stops.entry(name).or_insert(Waiting {
+                since,
                 listed: None,
                 failed_listings: 0,
             });
         }
-        let due = if is_news { now } else { now + LISTINGS };
-        self.next_round = self.next_round.map(|round| round.min(due));
-        self.look_at_stopped = Some(now + CHECKS);
-        if self.coordinates() && self.known && !self.additions.is_writing {
-            self.end_additions();
-        }
+        let pause = if has_new { Duration::ZERO } else { LISTINGS };
+        (!self.stops.is_empty()).then_some(pause)
     }
 
-    fn end_additions(&mut self) {
+    /// Ends the waits that are over. `unheard` is the time since the source's last response. Only the mirror's coordinator may call this.
+    pub(super) fn end_waits(
+        &mut self,
+        context: &Context,
+        topics: &TopicTable,
+        unheard: Option<Duration>,
+    ) -> Option<Effect> {
+        if self.is_writing {
+            return None;
+        }
         let mut ended = Vec::new();
-        for (name, stop) in &self.additions.stops {
-            let topic = self.topics.get(name);
+        for (name, stop) in &self.stops {
+            let topic = topics.get(name);
             let wait = Wait {
                 lasted: stop.since.elapsed(),
-                unheard: self.context.source_contact.view().since_last_answer,
+                unheard,
                 failed_listings: stop.failed_listings,
             };
-            let outcome = self.outcome_of(name, stop);
-            let outcome = outcome.or_else(|| wait.is_over().map(Err));
+            let outcome = outcome(context, topic, stop).or_else(|| wait.is_over().map(Err));
             let Some(outcome) = outcome else { continue };
+            let ready = topic.filter(|topic| topic.is_ready());
             if let Err(reason) = outcome {
                 warn!(
-                    mirror = %self.stage.mirror, topic = %name, reason,
-                    partitions = topic.filter(|topic| topic.ready).map_or(0, |topic| topic.entry.partitions),
+                    mirror = %context.mirror, topic = %name, reason, partitions = ready.map_or(0, |topic| topic.entry().partitions),
                     source_partitions = stop.listed, missing_offsets = %"unknown",
                     "stopping without waiting for new partitions of the source; the copy may lack their records"
                 );
             }
-            ended.push((Arc::clone(name), topic.is_some_and(|topic| topic.ready)));
+            ended.push((Arc::clone(name), ready.is_some()));
         }
         if ended.is_empty() {
-            return;
-        }
-        self.additions.is_writing = true;
-        let stage = Arc::clone(&self.stage);
-        self.running.push(Box::pin(async move {
-            let mirror = Arc::clone(&stage.mirror);
-            // After a failure the next check writes again.
-            stage.states.end_additions(mirror, ended).await.ok();
-            Outcome::AdditionsEnded
-        }));
-    }
-
-    /// `Ok` if all partitions of the source are being copied, or the reason why they cannot be. `None` while the stop must wait.
-    fn outcome_of(&self, name: &Arc<str>, stop: &Waiting) -> Option<Result<(), &str>> {
-        let listed = stop.listed?;
-        if listed == 0 {
-            return Some(Err("the source does not have the topic"));
-        }
-        let topic = self.topics.get(name).filter(|topic| !topic.busy)?;
-        if let TopicGate::Failed { reason, .. } = &topic.entry.gate {
-            return Some(Err(reason));
-        }
-        let states = self.partitions_of(name);
-        if !topic.ready || states.iter().any(|value| is_new(value.state)) {
             return None;
         }
-        if topic.entry.partitions >= listed {
-            return Some(Ok(()));
-        }
-        let refused = topic.entry.refused.as_ref()?;
-        Some(Err(&refused.reason))
+        self.is_writing = true;
+        let (states, mirror) = (context.states.clone(), Arc::clone(&context.mirror));
+        Some(Effect::run(async move {
+            // After a failure the next check writes again.
+            states.end_additions(mirror, ended).await.ok();
+            Event::AdditionsEnded
+        }))
     }
+}
+
+/// `Ok` if all partitions of the source are being copied, or the reason why they cannot be. `None` while the stop must wait.
+fn outcome<'t>(
+    context: &Context,
+    topic: Option<&'t Topic>,
+    stop: &Waiting,
+) -> Option<Result<(), &'t str>> {
+    let listed = stop.listed?;
+    if listed == 0 {
+        return Some(Err("the source does not have the topic"));
+    }
+    let topic = topic.filter(|topic| !topic.is_busy())?;
+    let entry = topic.entry();
+    if let TopicGate::Failed { reason, .. } = &entry.gate {
+        return Some(Err(reason));
+    }
+    if !topic.is_ready() || topic.states(context).any(|value| is_new(value.state)) {
+        return None;
+    }
+    if entry.partitions >= listed {
+        return Some(Ok(()));
+    }
+    Some(Err(&entry.refused.as_ref()?.reason))
 }

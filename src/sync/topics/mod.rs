@@ -1,30 +1,35 @@
-//! Prepares the topics of one mirror: finds them at the source, creates and widens them at the destination, holds their configs, and says
-//! how far each topic is. Must not touch record data. Must not decide what to do with a topic: `domain::topics::desired` does.
+//! Reconciles the topics of one mirror: finds them at the source, creates and widens them at the destination, holds their configs, and
+//! publishes the state of each topic. Must not touch record data. Must not decide what to do with a topic: `domain::topics::desired` does.
 //!
-//! One loop does all of this. A round lists both clusters, compares them, and queues a step for every topic that needs one. A few steps
-//! run at a time. After a failure the next round comes sooner, and tries again.
+//! A round lists both clusters, and a check reads the state topic. This file routes both to the parts, which own their state and return
+//! effects. A topic that needs requests gets a step: `create`, `hold`, `restore` or `recreate`. After an error the next round comes sooner.
 
 mod additions;
+mod context;
+mod create;
+mod describe;
+mod events;
 mod failed_over;
-mod holding;
+mod hold;
 mod others;
 mod own_configs;
-mod publishing;
+mod reasons;
 mod recreate;
-mod remembered;
 mod rescue;
-mod round;
-mod stage;
-mod step;
+mod restore;
+mod schedule;
+mod selection;
+mod source_id;
+mod source_states;
 mod step_error;
+mod steps;
+mod table;
 #[cfg(test)]
 mod tests;
 mod topic;
 mod truncate;
-mod verdicts;
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::fmt;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -32,45 +37,39 @@ use futures::StreamExt;
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
 use tokio::sync::{mpsc, watch};
-use tokio::time::{Instant, sleep_until};
+use tokio::time::{Instant, sleep_until, timeout};
 use tokio_util::sync::CancellationToken;
-use tracing::{debug, error, info, warn};
+use tracing::debug;
 
 use self::additions::Additions;
-use self::recreate::recreate;
-use self::stage::{Ready, Stage, all_stopped};
-use self::step::{hold, prepare, restore, wait_for_hold};
+use self::context::Context;
+use self::describe::count;
+use self::events::{Effect, Effects, Event, Listing, ListingError, StepResult, Work};
+use self::failed_over::FailedOver;
+use self::schedule::{RETRIES, Schedule, source_timeout};
+use self::selection::Selection;
+use self::source_id::SourceId;
+use self::source_states::SourceStates;
 use self::step_error::StepError;
-use self::topic::Topic;
+use self::steps::Steps;
+use self::table::TopicTable;
+use self::topic::{Identity, Topic};
 use crate::config::{NameFilter, NamePatterns, OnUnselected};
-use crate::coordinator::{Deletion, ReadModel, Upstream};
+use crate::coordinator::{Deletion, Upstream};
 use crate::domain::failback::recreate::OnDivergence;
 use crate::domain::state_topic::state::DesiredState;
-use crate::domain::status::with_command;
-use crate::domain::topics::desired::{
-    Hold, RefusedPartitions, Step, TopicGate, TopicSet, may_be_mirrored,
-};
+use crate::domain::topics::desired::{TopicGate, TopicSet, may_be_mirrored};
 use crate::domain::topics::drill::is_own_canary;
 use crate::domain::types::{BrokerId, TopicPartition};
-use crate::host::random::random;
-use crate::kafka::backoff::Backoff;
-use crate::kafka::cluster::{ClusterError, Metadata, Topics};
+use crate::kafka::cluster::{Metadata, TopicMetadata, Topics};
+use crate::removal::Settings;
 use crate::sync::context::MirrorContext;
 use crate::sync::groups::LastRound;
 use crate::sync::read_only::ReadOnly;
 use crate::takeover::Takeover;
 
-/// Steps of different topics that run at the same time.
-const STEPS_AT_ONCE: usize = 8;
-
-/// After a change in the state topic, the loop waits so long before it acts: many changes then need one check.
-const LOOK_PAUSE: Duration = Duration::from_millis(100);
-
-/// Pauses between rounds while something must be retried.
-const RETRIES: Backoff = Backoff {
-    first: Duration::from_millis(500),
-    cap: Duration::from_secs(5),
-};
+/// The pause before a check of the state topic: many changes then need one check. A stop that waits is checked as often.
+const CHECK_PAUSE: Duration = Duration::from_millis(100);
 
 /// The settings for the topics of one mirror.
 #[derive(Clone, Debug)]
@@ -140,541 +139,437 @@ pub(crate) async fn run_with(
     hold_wanted: mpsc::Receiver<Arc<str>>,
 ) -> Result<(), TopicsError> {
     let stop = context.stop.clone();
-    let mut keeper = keeper(context, options, more, sets);
+    let mut reconciler = TopicReconciler::new(context, options, more, sets);
     tokio::select! {
         () = stop.cancelled() => Ok(()),
-        error = keeper.work(hold_wanted) => Err(error),
+        error = reconciler.run(hold_wanted) => Err(error),
     }
 }
 
-/// A keeper before its first round.
-fn keeper(
-    context: MirrorContext,
-    options: TopicsOptions,
-    (upstream, on_unselected): (Upstream, OnUnselected),
-    sets: watch::Sender<Arc<TopicSet>>,
-) -> Keeper {
-    let stage = Arc::new(Stage {
-        mirror: Arc::clone(&context.mirror),
-        states: context.states.clone(),
-        source: context.source.clone(),
-        destination: context.destination.clone(),
-        request_timeout: context.request_timeout,
-        config_exclude: options.config_exclude,
-        replication_factor: options.replication_factor,
-        on_divergence: options.on_divergence,
-        rescue: options.rescue,
-        prefix_limit: options.prefix_limit,
-        wall_clock_ms: context.wall_clock_ms,
-        last_round: options.last_round,
-        read_only: options.read_only,
-        takeover: options.takeover,
-        upstream,
-    });
-    Keeper {
-        context,
-        stage,
-        filter: options.filter,
-        earlier: options.earlier,
-        on_unselected,
-        additions: Additions::default(),
-        released: BTreeSet::new(),
-        has_failed_over: false,
-        said_left: false,
-        fingerprint: options.fingerprint,
-        said_other_settings: false,
-        state_topic: options.state_topic,
-        other_side: None,
-        compared: options.compared,
-        another_source: None,
-        sets,
-        topics: BTreeMap::new(),
-        others: BTreeMap::new(),
-        waiting: VecDeque::new(),
-        running: FuturesUnordered::new(),
-        steps: 0,
-        next_round: Some(Instant::now()),
-        needs_retry: false,
-        retried_rounds: 0,
-        seeded: false,
-        known: false,
-        coordinated: false,
-        deletion: Deletion::default(),
-        look_at_stopped: None,
-    }
-}
-
-/// Both listings of one round.
-struct Listed {
-    source: Result<Arc<Metadata>, ClusterError>,
-    destination: Result<Arc<Metadata>, ClusterError>,
-}
-
-/// The result of a future in `Keeper::running`.
-enum Outcome {
-    Listed(Listed),
-    /// With the number of partitions that the source has.
-    Prepared(Arc<str>, i32, Result<Ready, StepError>),
-    Held(Arc<str>, Result<Hold, StepError>),
-    /// The topic was held a while ago. If another mirror wants it too, the state topic says so by now.
-    Claimed(Arc<str>, Hold),
-    Restored(Arc<str>, Result<(), StepError>),
-    Recreated(Arc<str>, Result<Option<Ready>, StepError>),
-    /// A write to the state topic has ended: true if it succeeded.
-    Written(bool),
-    /// The write that ends the wait of stops is over.
-    AdditionsEnded,
-    /// The source's state topic is not read any more: the process ends.
-    Unread,
-    /// The source's state topic has new records.
-    OtherSideChanged(watch::Receiver<u64>),
-}
-
-/// A step that waits for its turn.
-enum Work {
-    Prepare {
-        topic: Arc<str>,
-        partitions: i32,
-        step: Step,
-    },
-    Hold(Arc<str>),
-    Restore(Arc<str>),
-    Recreate(Arc<str>),
-}
-
-struct Keeper {
-    context: MirrorContext,
-    stage: Arc<Stage>,
-    filter: NameFilter,
-    earlier: Vec<NameFilter>,
-    on_unselected: OnUnselected,
-    additions: Additions,
-    /// The topics whose stop is complete.
-    released: BTreeSet<Arc<str>>,
-    /// True if the mirror has topics, and all of them are stopped.
-    has_failed_over: bool,
-    /// The log says already which topics outside of the configuration stay as they are.
-    said_left: bool,
-    fingerprint: i64,
-    /// The log says already that the mirror's coordinator has other settings.
-    said_other_settings: bool,
+/// Routes events to the parts, and applies their effects.
+struct TopicReconciler {
+    mirror: MirrorContext,
+    context: Arc<Context>,
     state_topic: Arc<str>,
-    /// The state topic of the source's own sidecars, and since when it is read. `None` if the source has none.
-    other_side: Option<(ReadModel, Instant)>,
     compared: CancellationToken,
-    /// Why the mirror is halted: the source is another cluster than before.
-    another_source: Option<String>,
     sets: watch::Sender<Arc<TopicSet>>,
-    topics: BTreeMap<Arc<str>, Topic>,
-    others: BTreeMap<BrokerId, Vec<TopicPartition>>,
-    waiting: VecDeque<Work>,
-    running: FuturesUnordered<BoxFuture<'static, Outcome>>,
-    /// How many of `running` are steps.
-    steps: usize,
-    /// `None` while the listing of a round runs.
-    next_round: Option<Instant>,
-    /// Something in this round must be retried.
-    needs_retry: bool,
-    /// Rounds in a row, before this one, that needed a retry.
-    retried_rounds: u32,
-    /// The topics that the state topic lists were added to `topics`.
-    seeded: bool,
-    /// Every topic was checked once: the assignment of partitions may rely on [`Keeper::sets`].
-    known: bool,
-    /// True if this process was the mirror's coordinator at the last check.
-    coordinated: bool,
-    /// Whether an operator has deleted the mirror.
+    topics: TopicTable,
+    selection: Selection,
+    source_id: SourceId,
+    source_states: SourceStates,
+    additions: Additions,
+    failed_over: FailedOver,
     deletion: Deletion,
-    /// When to check the state topic next; `None` if nothing has changed.
-    look_at_stopped: Option<Instant>,
+    schedule: Schedule,
+    steps: Steps,
+    effects: Effects,
+    running: FuturesUnordered<BoxFuture<'static, Event>>,
+    /// See [`TopicSet::others`].
+    others: BTreeMap<BrokerId, Vec<TopicPartition>>,
+    /// Every topic was listed once: the assignment of partitions may rely on `sets`.
+    known: bool,
 }
 
-impl fmt::Debug for Keeper {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Keeper")
-            .field("mirror", &self.stage.mirror)
-            .finish_non_exhaustive()
+impl TopicReconciler {
+    fn new(
+        mirror: MirrorContext,
+        options: TopicsOptions,
+        (upstream, on_unselected): (Upstream, OnUnselected),
+        sets: watch::Sender<Arc<TopicSet>>,
+    ) -> Self {
+        let context = Arc::new(Context {
+            mirror: Arc::clone(&mirror.mirror),
+            states: mirror.states.clone(),
+            source: mirror.source.clone(),
+            destination: mirror.destination.clone(),
+            settings: Settings {
+                mirror: Arc::clone(&mirror.mirror),
+                on_divergence: options.on_divergence,
+                rescue: options.rescue,
+                replication_factor: options.replication_factor,
+                prefix_limit: options.prefix_limit,
+                config_exclude: options.config_exclude,
+                request_timeout: mirror.request_timeout,
+            },
+            request_timeout: mirror.request_timeout,
+            wall_clock_ms: mirror.wall_clock_ms,
+            last_round: options.last_round,
+            read_only: options.read_only,
+            takeover: options.takeover,
+            upstream,
+        });
+        Self {
+            source_id: SourceId::new(mirror.source_cluster_id.clone(), options.fingerprint),
+            mirror,
+            context,
+            state_topic: options.state_topic,
+            compared: options.compared,
+            sets,
+            topics: TopicTable::default(),
+            selection: Selection::new(options.filter, options.earlier, on_unselected),
+            source_states: SourceStates::default(),
+            additions: Additions::default(),
+            failed_over: FailedOver::default(),
+            deletion: Deletion::default(),
+            schedule: Schedule::new(),
+            steps: Steps::default(),
+            effects: Effects::new(),
+            running: FuturesUnordered::new(),
+            others: BTreeMap::new(),
+            known: false,
+        }
     }
-}
 
-impl Keeper {
-    /// Runs until an error that waiting cannot cure.
-    async fn work(&mut self, mut hold_wanted: mpsc::Receiver<Arc<str>>) -> TopicsError {
-        let mut asked = true;
-        let mut states = self.stage.states.model().watch();
-        let mut loaded = self.stage.states.watch_loaded();
+    /// Runs until a fatal error.
+    async fn run(&mut self, mut hold_wanted: mpsc::Receiver<Arc<str>>) -> TopicsError {
+        let (mut is_open, mut coordinated) = (true, false);
+        let mut states = self.context.states.model().watch();
+        let mut loaded = self.context.states.watch_loaded();
         loop {
-            let (round, look) = (self.next_round, self.look_at_stopped);
+            let (round, check) = self.schedule.timers();
             tokio::select! {
-                topic = hold_wanted.recv(), if asked => match topic {
-                    Some(topic) => self.want_hold(&topic),
-                    None => asked = false,
+                topic = hold_wanted.recv(), if is_open => match topic {
+                    Some(topic) => self.on_hold_request(&topic),
+                    None => is_open = false,
                 },
-                Some(outcome) = self.running.next() => {
-                    if let Err(error) = self.take(outcome) {
+                Some(event) = self.running.next() => {
+                    if let Err(error) = self.handle(event) {
                         return error;
                     }
                 }
                 () = sleep_until(round.unwrap_or_else(Instant::now)), if round.is_some() => self.start_round(),
-                Ok(()) = states.changed(), if look.is_none() => {
-                    self.look_at_stopped = Some(Instant::now() + LOOK_PAUSE);
+                Ok(()) = states.changed(), if check.is_none() => self.schedule.check_after(CHECK_PAUSE),
+                () = sleep_until(check.unwrap_or_else(Instant::now)), if check.is_some() => self.check_states(),
+                Ok(()) = loaded.changed() => {
+                    let before = std::mem::replace(&mut coordinated, self.context.coordinates());
+                    // A new coordinator checks everything at once.
+                    if coordinated && !before {
+                        self.schedule.round_within(Duration::ZERO);
+                        self.schedule.check_after(Duration::ZERO);
+                    }
                 }
-                () = sleep_until(look.unwrap_or_else(Instant::now)), if look.is_some() => {
-                    self.look_at_stopped = None;
-                    self.look_at_states();
-                }
-                Ok(_) = loaded.changed() => self.take_over(),
             }
-            self.start_steps();
+            self.apply_effects();
+        }
+    }
+
+    fn apply_effects(&mut self) {
+        for effect in self.effects.drain(..) {
+            match effect {
+                Effect::Retry => self.schedule.retry(),
+                Effect::Queue(topic, work) => self.steps.push(topic, work),
+                Effect::Run(future) => self.running.push(future),
+            }
+        }
+        let context = &self.context;
+        while let Some((name, work)) = self.steps.pop() {
+            if let Some(topic) = self.topics.get_mut(&name) {
+                topic.step_started(context, &work);
+            }
+            let entry = self.topics.get(&name).map(Topic::entry);
+            let shared = entry
+                .filter(|_| matches!(work, Work::Recreate))
+                .map(|entry| {
+                    let ids = (entry.source_topic_id, entry.destination_topic_id);
+                    self.source_states
+                        .history(context, &name, ids, entry.partitions)
+                });
+            let step = steps::start(
+                Arc::clone(context),
+                name,
+                work,
+                entry,
+                shared.unwrap_or_default(),
+            );
+            self.running.push(step);
+        }
+    }
+
+    fn on_hold_request(&mut self, name: &Arc<str>) {
+        match self.topics.get_mut(name) {
+            Some(topic) => {
+                topic.want_hold(&self.context, self.deletion.is_seen(), &mut self.effects)
+            }
+            None => {
+                debug!(mirror = %self.context.mirror, topic = %name, "hold of a topic that is not mirrored");
+            }
         }
     }
 
     fn start_round(&mut self) {
-        self.retried_rounds = if self.needs_retry {
-            self.retried_rounds.saturating_add(1)
-        } else {
-            0
-        };
-        self.needs_retry = false;
-        self.next_round = None;
-        self.additions.listing_began = Some(Instant::now());
-        let stage = Arc::clone(&self.stage);
-        self.running.push(Box::pin(async move {
-            let (source, destination) = tokio::join!(
-                stage.source.refresh(Topics::All),
-                stage.destination.refresh(Topics::All),
-            );
-            Outcome::Listed(Listed {
-                source,
-                destination,
-            })
+        self.schedule.round_started();
+        self.additions.listing_started();
+        let limit = source_timeout(self.known, &self.mirror.source_contact.view());
+        let context = Arc::clone(&self.context);
+        self.effects.push(Effect::run(async move {
+            let source = timeout(limit, context.source.refresh(Topics::All));
+            let (source, destination) =
+                tokio::join!(source, context.destination.refresh(Topics::All));
+            let source = source.map_or(Err(ListingError::Silent), |listed| Ok(listed?));
+            Event::Listed(source, destination.map_err(Into::into))
         }));
     }
 
-    fn take(&mut self, outcome: Outcome) -> Result<(), TopicsError> {
-        match outcome {
-            Outcome::Listed(listed) => {
-                self.next_round = Some(Instant::now() + self.context.refresh_interval);
-                if self.needs_retry {
-                    self.try_again_soon();
-                }
-                self.additions.listed(&listed);
-                self.listed(listed)?;
-            }
-            Outcome::Prepared(topic, partitions, result) => {
-                self.steps = self.steps.saturating_sub(1);
-                match result {
-                    Ok(ready) => self.prepared(&topic, ready),
-                    Err(error) => self.not_prepared(&topic, partitions, error),
-                }
-            }
-            Outcome::Claimed(topic, hold) => self.claimed(&topic, hold),
-            Outcome::Unread => {}
-            Outcome::AdditionsEnded => self.additions.written(),
-            Outcome::OtherSideChanged(news) => self.other_side_changed(news),
-            Outcome::Written(done) => {
-                if !done {
-                    self.try_again_soon();
-                }
-            }
-            Outcome::Restored(topic, result) => {
-                self.steps = self.steps.saturating_sub(1);
-                if let Some(known) = self.topics.get_mut(&topic) {
-                    known.busy = false;
-                    known.hold_wanted = false;
-                    known.entry.gate = TopicGate::Unheld;
-                }
-                if let Err(error) = result {
-                    if let Some(known) = self.topics.get_mut(&topic) {
-                        known.restored_by = None;
+    fn handle(&mut self, event: Event) -> Result<(), TopicsError> {
+        match event {
+            Event::Listed(source, destination) => self.on_listings(&source, &destination)?,
+            Event::StepEnded(name, result) => {
+                self.steps.ended();
+                // A check of the state topic queues these steps, not a round.
+                if let StepResult::Restored(Err(error)) | StepResult::Recreated(Err(error)) =
+                    &result
+                {
+                    self.schedule.check_after(RETRIES.cap);
+                    if !matches!(error, StepError::Refused(_)) {
+                        self.schedule.retry();
                     }
-                    self.not_given_back(&topic, error);
-                    self.look_at_stopped = Some(Instant::now() + RETRIES.cap);
+                }
+                if let Some(topic) = self.topics.get_mut(&name) {
+                    topic.step_ended(&self.context, result, &mut self.effects);
                 }
             }
-            Outcome::Recreated(topic, result) => {
-                self.steps = self.steps.saturating_sub(1);
-                self.recreated(&topic, result);
+            Event::Claimed(name, hold) => {
+                if let Some(topic) = self.topics.get_mut(&name) {
+                    topic.claimed(&self.context, hold, &mut self.effects);
+                }
             }
-            Outcome::Held(topic, result) => {
-                self.steps = self.steps.saturating_sub(1);
-                self.held(&topic, result);
+            Event::Written(false) => self.schedule.retry(),
+            Event::Written(true) | Event::SourceStatesClosed => {}
+            Event::AdditionsEnded => self.additions.written(),
+            Event::SourceStatesChanged(changes) => {
+                // A mirror in the other direction may have stopped. Its history and the end of a loop matter to topics that are not held.
+                if self.topics.iter().any(|(_, topic)| !topic.is_held()) {
+                    self.schedule.retry();
+                }
+                self.effects.push(source_states::next_change(changes));
             }
         }
         self.publish();
         Ok(())
     }
 
-    fn listed(&mut self, listed: Listed) -> Result<(), TopicsError> {
-        if let (Ok(source), Ok(destination)) = (&listed.source, &listed.destination)
-            && let (Some(cluster_id), Some(other)) = (&source.cluster_id, &destination.cluster_id)
-            && cluster_id == other
+    fn on_listings(&mut self, source: &Listing, destination: &Listing) -> Result<(), TopicsError> {
+        self.schedule.round_listed(self.mirror.refresh_interval);
+        self.additions.listed(source);
+        if let (Ok(source), Ok(destination)) = (source, destination)
+            && let Some(cluster_id) = source.cluster_id.clone()
+            && source.cluster_id == destination.cluster_id
         {
-            return Err(TopicsError::SameCluster {
-                cluster_id: Arc::clone(cluster_id),
-            });
+            return Err(TopicsError::SameCluster { cluster_id });
         }
         self.compared.cancel();
-        for (result, contact) in [
-            (&listed.source, &self.context.source_contact),
-            (&listed.destination, &self.context.destination_contact),
+        for (listing, contact) in [
+            (source, &self.mirror.source_contact),
+            (destination, &self.mirror.destination_contact),
         ] {
-            match result {
+            match listing {
                 Ok(_) => contact.answered(),
                 Err(error) => contact.failed(error),
             }
         }
-        if !self.stage.states.model().is_loaded() {
-            self.try_again_soon();
+        let (context, model) = (&self.context, self.context.states.model());
+        if !model.is_loaded() {
+            self.schedule.retry();
             return Ok(());
         }
-        let model = self.stage.states.model();
-        if self.deletion.look(model, &self.stage.mirror) {
+        if self.deletion.look(model, &context.mirror) {
             if self.deletion.is_of_others() {
-                self.try_again_soon();
+                self.schedule.retry();
             }
             return Ok(());
         }
-        self.seed();
-        self.find_released();
-        self.stop_excluded();
-        let (Ok(source), Ok(destination)) = (&listed.source, &listed.destination) else {
-            if let Ok(destination) = &listed.destination {
-                self.take_seeded(destination);
+        self.topics
+            .seed(context, |name| self.selection.includes(context, name));
+        self.failed_over.update(context);
+        self.effects.extend(self.selection.stop_excluded(context));
+        match (source, destination) {
+            (Ok(source), Ok(destination)) => self.reconcile_all(source, destination),
+            (Err(_), Ok(destination)) => {
+                self.take_destination(None, destination);
+                self.schedule.retry();
             }
-            self.try_again_soon();
-            return Ok(());
-        };
-        if !self.is_the_same_source(source.cluster_id.as_ref(), destination) {
-            return Ok(());
+            (_, Err(_)) => self.schedule.retry(),
         }
-        if !self.knows_the_other_side(source) {
-            self.try_again_soon();
-            return Ok(());
-        }
-        self.take_bereft(source, destination);
-        for (name, found) in &source.topics {
-            let may_be =
-                may_be_mirrored(name, found.is_internal) || is_own_canary(&self.stage.mirror, name);
-            let wanted = may_be
-                && self.is_ours(name)
-                && found.error.is_none()
-                && !found.partitions.is_empty();
-            if wanted {
-                self.compare(name, found, destination.topics.get(name));
-            }
-        }
-        self.miss(source);
-        self.others = others::sample(destination, |name| {
-            *name == self.state_topic
-                || (self.topics.contains_key(name) && self.desired(name) != DesiredState::Stopped)
-        });
-        self.known = true;
-        // The state topic may have asked for something before these topics were known: check it again.
-        self.look_at_stopped.get_or_insert_with(Instant::now);
-        // Forget the metadata of other topics, which the listings brought.
-        self.follow();
         Ok(())
     }
 
-    fn start_steps(&mut self) {
-        while self.steps < STEPS_AT_ONCE {
-            let Some(work) = self.waiting.pop_front() else {
+    fn reconcile_all(&mut self, source: &Metadata, destination: &Metadata) {
+        let context = &Arc::clone(&self.context);
+        let checked = source
+            .cluster_id
+            .as_ref()
+            .map(|id| self.source_id.check(context, id));
+        match checked.unwrap_or(Ok(None)) {
+            Ok(effect) => self.effects.extend(effect),
+            Err(reason) => {
+                // Known topics are shown, and can be stopped, as without a source.
+                self.take_destination(None, destination);
+                for (_, topic) in self.topics.iter_mut() {
+                    topic.halt(context, &reason);
+                }
                 return;
-            };
-            self.steps = self.steps.saturating_add(1);
-            let stage = Arc::clone(&self.stage);
-            let step: BoxFuture<'static, Outcome> = match work {
-                Work::Prepare {
-                    topic,
-                    partitions,
-                    step,
-                } => {
-                    let (id, _) = self.claim(&topic);
-                    let known = self.topics.get(&topic);
-                    let was_refused = known
-                        .is_some_and(|known| matches!(known.entry.gate, TopicGate::Failed { .. }));
-                    Box::pin(async move {
-                        let result = prepare(&stage, &topic, partitions, step, id, was_refused);
-                        let result = result.await;
-                        Outcome::Prepared(topic, partitions, result)
-                    })
-                }
-                Work::Hold(topic) => {
-                    let ids = self.claim(&topic);
-                    let is_wanted = self.prepared_for(&topic) == DesiredState::Mirroring;
-                    let partitions = self
-                        .topics
-                        .get(&topic)
-                        .map_or(0, |topic| topic.entry.partitions);
-                    Box::pin(async move {
-                        let elsewhere = wait_for_hold(&stage, &topic);
-                        let result = if is_wanted {
-                            let here = hold(&stage, &topic, ids);
-                            let states = &stage.states;
-                            let result = states.here_or_elsewhere(&stage.mirror, here, elsewhere);
-                            result.await
-                        } else {
-                            // A topic that is being stopped stays held, but is not held anew. A silent source must not delay its restore.
-                            tokio::select! {
-                                biased;
-                                result = elsewhere => result,
-                                () = all_stopped(&stage, &topic, partitions) => Err(StepError::Unreached("the topic is stopped".into())),
-                            }
-                        };
-                        Outcome::Held(topic, result)
-                    })
-                }
-                Work::Restore(topic) => Box::pin(async move {
-                    let result = restore(&stage, &topic).await;
-                    Outcome::Restored(topic, result)
-                }),
-                Work::Recreate(topic) => {
-                    let known = self.topics.get(&topic).map(|topic| &topic.entry);
-                    let id = known.map(|entry| entry.source_topic_id);
-                    let shared = known.map(|entry| {
-                        let ids = (entry.source_topic_id, entry.destination_topic_id);
-                        self.history(&topic, ids, entry.partitions)
-                    });
-                    Box::pin(async move {
-                        let (id, shared) = (id.unwrap_or_default(), shared.unwrap_or_default());
-                        let result = Box::pin(recreate(&stage, &topic, id, shared)).await;
-                        Outcome::Recreated(topic, result)
-                    })
-                }
-            };
-            self.running.push(step);
-        }
-    }
-
-    /// Ends a step of a topic. Returns the topic unless it has failed for good meanwhile.
-    fn step_ended(&mut self, name: &Arc<str>) -> Option<&mut Topic> {
-        let topic = self.topics.get_mut(name)?;
-        topic.busy = false;
-        Some(topic).filter(|topic| !topic.failed_for_good())
-    }
-
-    fn prepared(&mut self, name: &Arc<str>, ready: Ready) {
-        let Some(topic) = self.step_ended(name) else {
-            return;
-        };
-        topic.entry.destination_topic_id = ready.destination_topic_id;
-        topic.entry.partitions = ready.partitions;
-        if !topic.ready {
-            topic.ready = true;
-            topic.entry.gate = TopicGate::Unheld;
-        }
-        topic.said = None;
-        if topic.hold_wanted && !topic.is_held() {
-            self.queue_hold(name);
-        }
-    }
-
-    fn not_prepared(&mut self, name: &Arc<str>, partitions: i32, error: StepError) {
-        let Some(topic) = self.step_ended(name) else {
-            return;
-        };
-        match error {
-            // The topic cannot grow: mirror on with the partitions that it has.
-            StepError::Refused(reason) if topic.ready => {
-                topic.entry.refused = Some(RefusedPartitions {
-                    partitions: topic.entry.partitions..partitions,
-                    reason: reason.clone(),
-                });
-                self.try_again_soon();
-                self.complain(name, &reason, false);
-            }
-            error => self.step_failed(name, error),
-        }
-    }
-
-    fn step_failed(&mut self, name: &Arc<str>, error: StepError) {
-        self.try_again_soon();
-        match error {
-            StepError::Refused(reason) => self.fail(name, reason, false),
-            // The contact of the cluster reports that it is unreachable, once for all topics.
-            StepError::Unreached(reason) => {
-                debug!(mirror = %self.stage.mirror, topic = %name, reason = %reason, "topic waits");
-            }
-            StepError::Waiting(reason) => {
-                let Some(topic) = self.topics.get_mut(name) else {
-                    return;
-                };
-                if topic.said.as_ref() != Some(&reason) {
-                    info!(mirror = %self.stage.mirror, topic = %name, reason = %reason, "topic waits");
-                    topic.said = Some(reason);
-                }
             }
         }
-    }
-
-    /// The configs or the write access of a stopped topic cannot be restored: truemirror retries.
-    fn not_given_back(&mut self, name: &Arc<str>, error: StepError) {
-        let StepError::Refused(reason) = error else {
-            return self.step_failed(name, error);
-        };
-        let Some(topic) = self.topics.get_mut(name) else {
-            return;
-        };
-        if topic.said.as_ref() != Some(&reason) {
-            warn!(
-                mirror = %self.stage.mirror, topic = %name, reason = %reason,
-                "cannot restore the configs or the write access of a stopped topic: truemirror retries"
-            );
-            topic.said = Some(reason);
+        if self
+            .source_states
+            .open(context, &self.state_topic, source, &mut self.effects)
+        {
+            self.set_metadata_topics();
         }
-    }
-
-    fn fail(&mut self, name: &Arc<str>, reason: String, permanent: bool) {
-        let reason = with_command(&reason, &self.stage.mirror, name);
-        self.complain(name, &reason, permanent);
-        self.close(name, reason, permanent);
-    }
-
-    /// Like `fail`, but logs nothing for a topic that is to be stopped: it does not need its source any more, and may be mirrored in the
-    /// other direction already.
-    fn fail_if_wanted(&mut self, name: &Arc<str>, reason: String, permanent: bool) {
-        let reason = with_command(&reason, &self.stage.mirror, name);
-        if self.desired(name) != DesiredState::Stopped {
-            self.complain(name, &reason, permanent);
+        if self.source_states.is_loading() {
+            return self.schedule.retry();
         }
-        self.close(name, reason, permanent);
-    }
-
-    fn close(&mut self, name: &Arc<str>, reason: String, permanent: bool) {
-        let known = self.topics.get(name);
-        let news = permanent && known.is_some_and(|topic| !topic.failed_for_good());
-        let failed_at = news.then(|| self.partitions_of(name));
-        if let Some(topic) = self.topics.get_mut(name) {
-            if let Some(values) = failed_at {
-                topic.entry.failed_at = values.iter().map(|value| value.state_epoch).collect();
+        self.take_destination(Some(source), destination);
+        for (name, found) in &source.topics {
+            if (may_be_mirrored(name, found.is_internal) || is_own_canary(&context.mirror, name))
+                && self.selection.includes(context, name)
+                && found.error.is_none()
+                && !found.partitions.is_empty()
+            {
+                self.reconcile_topic(name, found, destination.topics.get(name));
             }
-            topic.entry.gate = TopicGate::Failed { reason, permanent };
+        }
+        for (name, topic) in self.topics.iter_mut() {
+            if !source.topics.contains_key(name) {
+                topic.missed(context, &mut self.effects);
+            }
+        }
+        self.others = others::sample(destination, |name| {
+            *name == self.state_topic
+                || (self.topics.get(name).is_some()
+                    && context.desired(name) != DesiredState::Stopped)
+        });
+        self.known = true;
+        self.set_metadata_topics();
+    }
+
+    /// Prepares the topics that do not need the source, or all known topics if there is no `source`.
+    fn take_destination(&mut self, source: Option<&Metadata>, destination: &Metadata) {
+        for (_, topic) in self.topics.iter_mut() {
+            topic.take_as_listed(&self.context, source, destination, &mut self.effects);
+        }
+        self.known |= source.is_none();
+        // The state topic may have requested something before these topics were known: check it again.
+        self.schedule.ensure_check();
+        self.set_metadata_topics();
+    }
+
+    /// Compares a topic of the source with the topic of the same name at the destination.
+    fn reconcile_topic(
+        &mut self,
+        name: &Arc<str>,
+        found: &TopicMetadata,
+        there: Option<&TopicMetadata>,
+    ) {
+        // The destination cannot describe the topic now.
+        if there.is_some_and(|there| !there.error.is_none()) {
+            return self.schedule.retry();
+        }
+        let (context, effects) = (&self.context, &mut self.effects);
+        let shared = there.map(|there| {
+            let ids = (found.topic_id, there.topic_id);
+            self.source_states.history(context, name, ids, count(found))
+        });
+        let topic = self.topics.get_or_insert(name);
+        if !topic.listed(context, found, shared.unwrap_or_default(), effects)
+            || (there.is_some() && self.failed_over.leaves_to_clients(context, name, effects))
+        {
+            return;
+        }
+        match topic.identify(context, found, there, effects) {
+            Identity::Same => {
+                let reverse_mirror = self.source_states.reverse_mirror(context, name);
+                topic.reconcile(context, count(found), there, reverse_mirror, effects);
+            }
+            Identity::Other => {}
+            Identity::Recovered => effects.push(self.topics.forget(context, name)),
         }
     }
 
-    /// Logs a reason once.
-    fn complain(&mut self, name: &Arc<str>, reason: &str, permanent: bool) {
-        let mirror = &self.stage.mirror;
-        let Some(topic) = self.topics.get_mut(name) else {
+    /// Acts on the state topic: continues with recovered, recreated and compared topics, and restores stopped topics.
+    fn check_states(&mut self) {
+        self.schedule.check_started();
+        let context = &Arc::clone(&self.context);
+        // Notice a deletion now: its mark disappears when the rest of the mirror is removed.
+        if self.deletion.look(context.states.model(), &context.mirror) {
             return;
+        }
+        if let Some(pause) = self.additions.update(context) {
+            self.schedule.round_within(pause);
+            self.schedule.check_after(CHECK_PAUSE);
+            if context.coordinates() && self.known {
+                let silent_for = self.mirror.source_contact.view().since_last_answer;
+                self.effects
+                    .extend(self.additions.end_waits(context, &self.topics, silent_for));
+            }
+        }
+        // An operator may have stopped a topic that the configuration does not select.
+        let is_ours = |name: &Arc<str>| self.selection.includes(context, name);
+        if self.topics.is_seeded() && self.topics.seed(context, is_ours) {
+            self.schedule.retry();
+        }
+        let (recovered, is_halted) = (self.topics.recovered(context), self.source_id.is_halted());
+        if !recovered.is_empty() && !is_halted {
+            for name in recovered {
+                self.effects.push(self.topics.forget(context, &name));
+            }
+            self.schedule.round_within(Duration::ZERO);
+            self.publish();
+        }
+        if self.topics.follow_records(context, &mut self.effects) | self.failed_over.update(context)
+        {
+            self.publish();
+        }
+        if context.coordinates() {
+            self.topics
+                .queue_due(context, is_halted, self.known, &mut self.effects);
+        }
+    }
+
+    /// Publishes the topics to the data path and the sync jobs, if something has changed.
+    fn publish(&self) {
+        let context = &self.context;
+        let topics = self.topics.iter().filter_map(|(name, topic)| {
+            // A topic that waits to be created has no work yet. A refused topic is published, so that operators see why.
+            if !topic.is_ready() && !matches!(topic.entry().gate, TopicGate::Failed { .. }) {
+                return None;
+            }
+            let mut entry = topic.entry().clone();
+            entry.refused = entry.refused.filter(|refused| {
+                refused.partitions.start == entry.partitions
+                    && context.coordinates()
+                    && context.desired(name) == DesiredState::Mirroring
+            });
+            entry.partitions = self
+                .failed_over
+                .own_partitions(context, name, entry.partitions)?;
+            Some((Arc::clone(name), entry))
+        });
+        let set = TopicSet {
+            topics: topics.collect(),
+            // A deleted mirror has no work, and that is known. Work is shared out only if the topics of all mirrors are known, and the
+            // owners of the state topic's partitions must remove the mirror's records.
+            known: self.known || self.deletion.is_seen(),
+            others: self.others.clone(),
+            outdated: self.topics.names(Topic::is_outdated).collect(),
         };
-        if topic.said.as_deref() == Some(reason) {
-            return;
-        }
-        topic.said = Some(reason.to_owned());
-        if permanent {
-            error!(mirror = %mirror, topic = %name, reason = %reason, "topic is not mirrored any more");
-        } else {
-            warn!(mirror = %mirror, topic = %name, reason = %reason, "topic cannot be mirrored now: truemirror retries");
+        if **self.sets.borrow() != set {
+            self.sets.send_replace(Arc::new(set));
+            self.set_metadata_topics();
         }
     }
 
-    /// Makes the next round come after a short pause, which grows while rounds in a row need it.
-    fn try_again_soon(&mut self) {
-        self.needs_retry = true;
-        let failures = self.retried_rounds.saturating_add(1);
-        let soon = Instant::now() + RETRIES.pause(failures, random());
-        self.next_round = self.next_round.map(|round| round.min(soon));
+    /// Limits the metadata of both clusters to the mirror's topics. A listing brings all topics.
+    fn set_metadata_topics(&self) {
+        let states = self
+            .source_states
+            .is_read()
+            .then(|| Arc::clone(&self.state_topic));
+        self.context
+            .source
+            .set_topics(self.topics.names(Topic::may_be_at_source).chain(states));
+        self.context
+            .destination
+            .set_topics(self.topics.names(Topic::is_ready));
     }
 }

@@ -3,8 +3,9 @@
 
 use std::sync::Arc;
 
-use super::stage::{Stage, describe, remember};
-use super::step_error::{StepError, describe_refused};
+use super::context::Context;
+use super::describe::destination_configs;
+use super::step_error::StepError;
 use crate::domain::state_topic::values::TopicValue;
 use crate::domain::topics::desired::{Values, Wanted, held_configs, is_copied};
 use crate::kafka::admin::{NewTopic, creatable_topic, topic_configs};
@@ -14,8 +15,8 @@ use crate::kafka::connection::Connection;
 const MIN_INSYNC_REPLICAS: &str = "min.insync.replicas";
 
 /// True for a config of the destination's owner. Lists of throttled replicas belong to the replicas of one topic.
-fn is_kept(stage: &Stage, key: &str) -> bool {
-    let exclude = |key: &str| stage.config_exclude.matches(key);
+fn is_kept(context: &Context, key: &str) -> bool {
+    let exclude = |key: &str| context.excludes(key);
     let is_held = key.starts_with("message.timestamp.")
         || key == "max.message.bytes"
         || held_configs(&Values::new(), &Values::new()).contains_key(key);
@@ -29,40 +30,44 @@ fn is_kept(stage: &Stage, key: &str) -> bool {
 
 /// Adds these configs to the topic's record before the topic is deleted. True if the record has changed.
 pub(super) async fn record(
-    stage: &Stage,
+    context: &Context,
     topic: &Arc<str>,
     known: &TopicValue,
 ) -> Result<bool, StepError> {
-    let connection = stage.destination.any(Lane::Control).await?;
-    let found = describe(&connection, topic, stage.request_timeout).await?;
-    let found = found.map_err(|refusal| describe_refused(topic, refusal))?;
+    let connection = context.destination.any(Lane::Control).await?;
+    let found = destination_configs(context, &connection, topic).await?;
     let mut value = known.clone();
     for (key, own) in topic_configs(&found).own {
         let is_recorded = known.restored_configs.iter().any(|(one, _)| *one == key);
-        if is_kept(stage, &key) && !is_recorded {
+        if is_kept(context, &key) && !is_recorded {
             value.restored_configs.push((key, Some(own)));
         }
     }
     if value == *known {
         return Ok(false);
     }
-    remember(stage, topic, value).await.map(|()| true)
+    context.write_record(topic, value).await.map(|()| true)
 }
 
 /// The configs of the deleted topic in its record.
-pub(super) fn recorded(stage: &Stage, known: &[Wanted]) -> Values {
-    let kept = known.iter().filter(|(key, _)| is_kept(stage, key));
+pub(super) fn recorded(context: &Context, known: &[Wanted]) -> Values {
+    let kept = known.iter().filter(|(key, _)| is_kept(context, key));
     kept.filter_map(|(key, value)| Some((Arc::clone(key), value.clone()?)))
         .collect()
 }
 
 /// Removes `min.insync.replicas` if the new topic has fewer replicas: nobody could write to it.
-pub(super) async fn fit(stage: &Stage, connection: &Connection, new: &NewTopic, kept: &mut Values) {
+pub(super) async fn fit(
+    context: &Context,
+    connection: &Connection,
+    new: &NewTopic,
+    kept: &mut Values,
+) {
     let wanted = kept.get(MIN_INSYNC_REPLICAS);
     let Some(wanted) = wanted.and_then(|wanted| wanted.parse::<i16>().ok()) else {
         return;
     };
-    let would_be = creatable_topic(connection, new, stage.request_timeout).await;
+    let would_be = creatable_topic(connection, new, context.request_timeout).await;
     let replicas = would_be.ok().and_then(|topic| topic.replication_factor);
     if replicas.is_some_and(|replicas| replicas < wanted) {
         kept.remove(MIN_INSYNC_REPLICAS);

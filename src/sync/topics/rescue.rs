@@ -8,15 +8,17 @@ use std::time::Duration;
 use tokio::time::sleep;
 use tracing::info;
 
-use super::stage::{Stage, at_destination, count};
-use super::step_error::{StepError, refused, unavailable};
+use super::context::Context;
+use super::describe::{at_destination, count};
+use super::reasons::show_obstacle;
+use super::step_error::{StepError, refused};
 use crate::domain::append::AppendFailure;
 use crate::domain::error_chain::chain;
 use crate::domain::state_topic::values::TopicValue;
 use crate::domain::topics::rescue::{rescue_prefix, rescue_topic};
-use crate::domain::types::TopicId;
-use crate::kafka::cluster::{Side, TopicMetadata};
-use crate::rescue::{Rescue, RescueError, RescueParts};
+use crate::kafka::cluster::Side;
+use crate::removal::Subject;
+use crate::rescue::{Rescue, RescueError};
 use crate::sync::rights::grant;
 use crate::wire::error_code::ErrorCode;
 
@@ -28,23 +30,22 @@ const UNDER_WAY: Duration = Duration::from_secs(3);
 pub(super) enum Which<'a> {
     /// The records from these offsets on, and all records that are written meanwhile. The whole topic is to be deleted.
     Topic(&'a [(i32, i64)]),
-    /// Those from these offsets on, by partition.
+    /// The records from these offsets on, by partition.
     From(&'a [(i32, i64)]),
 }
 
 /// Copies the records that the source does not have to a rescue topic. The name of this topic is in the state topic first, so that another
 /// process continues with the same one.
 pub(super) async fn save_records(
-    stage: &Stage,
-    topic: &Arc<str>,
-    source_topic_id: TopicId,
-    there: &TopicMetadata,
+    context: &Context,
+    subject: &Subject<'_>,
     remembered: &TopicValue,
     which: Which<'_>,
 ) -> Result<(), StepError> {
+    let (topic, there) = (subject.name, subject.at_destination);
     let mut begun = remembered.rescue_topic.as_ref();
     if let Some(name) = begun
-        && let Some(found) = at_destination(stage, name).await?
+        && let Some(found) = at_destination(context, name).await?
         && count(&found) < count(there)
     {
         // The topic has got partitions since the rescue was interrupted.
@@ -53,29 +54,18 @@ pub(super) async fn save_records(
     let rescue_topic = match begun {
         Some(begun) => Arc::clone(begun),
         None => {
-            let name = rescue_topic(topic, (stage.wall_clock_ms)());
-            remember(stage, topic, Some(Arc::clone(&name))).await?;
+            let name = rescue_topic(topic, (context.wall_clock_ms)());
+            record_name(context, topic, Some(Arc::clone(&name))).await?;
             name
         }
     };
-    let parts = RescueParts {
-        source: stage.source.clone(),
-        destination: stage.destination.clone(),
-        topic: Arc::clone(topic),
-        source_topic_id,
-        destination_topic_id: there.topic_id,
-        partitions: count(there),
-        rescue_topic: Arc::clone(&rescue_topic),
-        replication_factor: stage.replication_factor,
-        request_timeout: stage.request_timeout,
-        wall_clock_ms: stage.wall_clock_ms,
-    };
-    let in_words = |error| failed(stage, topic, &rescue_topic, error);
-    let rescue = Rescue::new(parts).map_err(in_words)?;
+    let parts = subject.rescue_parts(Arc::clone(&rescue_topic), context.wall_clock_ms);
+    let step_error = |error| failed(context, topic, &rescue_topic, error);
+    let rescue = Rescue::new(parts).map_err(step_error)?;
     let goes_on = async {
         sleep(UNDER_WAY).await;
         // The end of the step corrects the reasons in any case.
-        stage.show_obstacle(topic, None).await.ok();
+        show_obstacle(context, topic, None).await.ok();
         pending().await
     };
     let saved = tokio::select! {
@@ -84,13 +74,13 @@ pub(super) async fn save_records(
         never = goes_on => never,
     };
     rescue.close().await;
-    match saved.map_err(in_words)? {
+    match saved.map_err(step_error)? {
         // An earlier round of a truncation has saved records.
-        0 if at_destination(stage, &rescue_topic).await?.is_some() => Ok(()),
-        0 => remember(stage, topic, None).await,
+        0 if at_destination(context, &rescue_topic).await?.is_some() => Ok(()),
+        0 => record_name(context, topic, None).await,
         records => {
             info!(
-                mirror = %stage.mirror, %topic, %rescue_topic, records,
+                mirror = %context.mirror, %topic, %rescue_topic, records,
                 "records that only the destination had are in the rescue topic"
             );
             Ok(())
@@ -111,18 +101,18 @@ async fn save(rescue: &Rescue, which: Which<'_>) -> Result<u64, RescueError> {
     }
 }
 
-async fn remember(
-    stage: &Stage,
+async fn record_name(
+    context: &Context,
     topic: &Arc<str>,
     rescue_topic: Option<Arc<str>>,
 ) -> Result<(), StepError> {
-    let (mirror, name) = (Arc::clone(&stage.mirror), Arc::clone(topic));
-    let named = stage.states.name_rescue_topic(mirror, name, rescue_topic);
-    named.await.map_err(unavailable)
+    let (mirror, name) = (Arc::clone(&context.mirror), Arc::clone(topic));
+    let named = context.states.name_rescue_topic(mirror, name, rescue_topic);
+    Ok(named.await?)
 }
 
 /// Why the topic is not deleted yet, with the remedy.
-fn failed(stage: &Stage, topic: &str, rescue_topic: &str, error: RescueError) -> StepError {
+fn failed(context: &Context, topic: &str, rescue_topic: &str, error: RescueError) -> StepError {
     const UNSAVED: &str = "the records that only the destination has are not saved yet";
     let prefix = format!(
         "--topic {} --resource-pattern-type prefixed",
@@ -145,7 +135,7 @@ fn failed(stage: &Stage, topic: &str, rescue_topic: &str, error: RescueError) ->
             denied()
         }
         RescueError::Create(error) => {
-            let factor = stage.replication_factor;
+            let factor = context.settings.replication_factor;
             match refused(error, Side::Destination, rescue_topic, "Create", factor) {
                 StepError::Refused(words) => StepError::Refused(format!("{UNSAVED}: {words}")),
                 passing => passing,

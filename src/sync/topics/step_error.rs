@@ -76,18 +76,19 @@ impl From<AclError> for StepError {
     }
 }
 
-/// The coordinator of a state does not answer now.
-pub(super) fn unavailable(reason: Unavailable) -> StepError {
-    StepError::Unreached(reason.to_string())
+impl From<Unavailable> for StepError {
+    fn from(reason: Unavailable) -> Self {
+        Self::Unreached(reason.to_string())
+    }
 }
 
-pub(super) fn describe_refused(topic: &Arc<str>, refusal: Refusal) -> StepError {
+pub(super) fn describe_refused(side: Side, topic: &Arc<str>, refusal: Refusal) -> StepError {
     let error = AdminError::Refused {
         api: "DescribeConfigs",
         subject: Arc::clone(topic),
         refusal,
     };
-    refused(error, Side::Destination, topic, "DescribeConfigs", -1)
+    refused(error, side, topic, "DescribeConfigs", -1)
 }
 
 /// The broker's refusal, with a remedy for the operator. `operation` is the ACL operation that the request needs.

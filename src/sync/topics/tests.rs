@@ -1,4 +1,4 @@
-//! What a keeper makes of listings and of what the state topic says. Must not need a cluster: no step is run.
+//! How the reconciler handles listings and records of the state topic. Must not need a cluster: no step is run.
 
 use super::*;
 use crate::coordinator::Handle;
@@ -15,8 +15,8 @@ use crate::wire::error_code::ErrorCode;
 
 const SECOND: Duration = Duration::from_secs(1);
 
-/// The keeper of mirror "m", which mirrors every topic, in a process that knows what `states` does.
-fn keeper_of_all(states: Handle) -> (Keeper, watch::Receiver<Arc<TopicSet>>) {
+/// The reconciler of mirror "m", which mirrors every topic, in a process that knows what `states` does.
+fn reconciler_of_all(states: Handle) -> (TopicReconciler, watch::Receiver<Arc<TopicSet>>) {
     let cluster = |side| Cluster::new(ClusterOptions::new(side, vec!["127.0.0.1:1".into()]));
     let contact = |side| Arc::new(Contact::new("m", side));
     let (sets, shown) = watch::channel(Arc::default());
@@ -54,11 +54,14 @@ fn keeper_of_all(states: Handle) -> (Keeper, watch::Receiver<Arc<TopicSet>>) {
         takeover: None,
         read_only: Arc::new(ReadOnly::new(context.clone(), ReadOnlyPolicy::Detect)),
     };
-    (keeper(context, options, Default::default(), sets), shown)
+    (
+        TopicReconciler::new(context, options, Default::default(), sets),
+        shown,
+    )
 }
 
 /// A round in which the source has the first topics and the destination the others, each with one partition.
-fn listed(keeper: &mut Keeper, at_source: &[&str], at_destination: &[&str]) {
+fn listed(reconciler: &mut TopicReconciler, at_source: &[&str], at_destination: &[&str]) {
     let cluster = |id: &str, topics: &[&str]| {
         let topic = |name: &&str| {
             let partition = PartitionMetadata {
@@ -82,11 +85,11 @@ fn listed(keeper: &mut Keeper, at_source: &[&str], at_destination: &[&str]) {
             ..Metadata::default()
         }))
     };
-    let listed = Listed {
-        source: cluster("source", at_source),
-        destination: cluster("destination", at_destination),
-    };
-    keeper.take(Outcome::Listed(listed)).unwrap();
+    let listed = Event::Listed(
+        cluster("source", at_source),
+        cluster("destination", at_destination),
+    );
+    reconciler.handle(listed).unwrap();
 }
 
 fn mirror(value: Option<MirrorValue>) -> StateRecord {
@@ -112,27 +115,27 @@ fn begun() -> StateRecord {
 }
 
 #[tokio::test]
-async fn a_mirror_that_was_being_deleted_when_the_process_began_holds_up_nobody() {
+async fn a_mirror_that_is_being_deleted_at_the_start_publishes_known_and_no_topics() {
     let marked = MirrorValue {
         deleting: true,
         ..MirrorValue::default()
     };
-    let (mut keeper, shown) = keeper_of_all(Handle::of_reader(vec![mirror(Some(marked))]));
-    listed(&mut keeper, &[], &[]);
+    let (mut reconciler, shown) = reconciler_of_all(Handle::of_reader(vec![mirror(Some(marked))]));
+    listed(&mut reconciler, &[], &[]);
     let set = Arc::clone(&shown.borrow());
     assert!(set.known && set.topics.is_empty(), "{set:?}");
 }
 
 #[tokio::test(start_paused = true)]
-async fn nobody_loses_topics_while_it_is_found_out_what_the_sources_own_mirrors_do() {
-    let (mut keeper, shown) = keeper_of_all(Handle::of_reader(vec![begun()]));
+async fn topics_are_unknown_until_the_sources_state_topic_is_read_or_given_up() {
+    let (mut reconciler, shown) = reconciler_of_all(Handle::of_reader(vec![begun()]));
     let at_source = ["t", "__mirror_state"];
-    listed(&mut keeper, &at_source, &["t"]);
+    listed(&mut reconciler, &at_source, &["t"]);
     let set = Arc::clone(&shown.borrow());
     assert!(!set.known, "{set:?}");
     // It cannot be read, and is given up.
     tokio::time::advance(60 * SECOND).await;
-    listed(&mut keeper, &at_source, &["t"]);
+    listed(&mut reconciler, &at_source, &["t"]);
     let set = Arc::clone(&shown.borrow());
     assert!(set.known && set.topics.contains_key("t"), "{set:?}");
 }

@@ -4,11 +4,11 @@ use std::error::Error;
 
 use tracing::debug;
 
-use super::jobs::RoundError;
-use super::rights::grant;
 use crate::domain::error_chain::chain;
 use crate::kafka::cluster::Side;
 use crate::kafka::group_offsets::{GroupCallError, passes};
+use crate::sync::jobs::RoundError;
+use crate::sync::rights::grant;
 use crate::wire::error_code::ErrorCode;
 
 /// The results of one round.

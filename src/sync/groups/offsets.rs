@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::recorded_groups::Change;
+use super::records::Change;
 use crate::domain::groups::own_commits::{TopicOffsets, Tracker};
 use crate::domain::groups::{OffsetVerdict, offset_verdict};
 use crate::domain::state_topic::group_records::{

@@ -5,13 +5,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use futures::future::join_all;
 use futures::{StreamExt, stream};
 use tracing::{info, warn};
 
-use super::committed::{COMMITS_AT_ONCE, Offsets, by_topic};
-use super::context::MirrorContext;
-use super::recorded_groups::{Change, Recorded};
+use super::offsets::{COMMITS_AT_ONCE, Offsets, by_topic};
+use super::read::read_all;
+use super::records::{Change, Recorded};
 use super::tally::Tally;
 use crate::coordinator::Unavailable;
 use crate::domain::state_topic::group_records::{
@@ -20,10 +19,11 @@ use crate::domain::state_topic::group_records::{
 };
 use crate::domain::state_topic::state::DesiredState;
 use crate::domain::types::{BrokerId, TopicPartition};
-use crate::kafka::cluster::{Lane, Side};
+use crate::kafka::cluster::Side;
 use crate::kafka::group_offsets::{
-    Committed, GroupCallError, commit_at, passes, read_groups, refuses_for_members,
+    Committed, GroupCallError, commit_at, passes, refuses_for_members,
 };
+use crate::sync::context::MirrorContext;
 use crate::wire::error_code::ErrorCode;
 
 /// A group at the destination.
@@ -95,20 +95,16 @@ fn limited(
         .collect()
 }
 
-/// Asks every broker of the destination for its `wanted` groups.
+/// Reads the `wanted` groups of the destination.
 async fn read(
     context: &MirrorContext,
-    wanted: impl Fn(&str) -> bool + Sync,
+    wanted: impl Fn(&str) -> bool + Send + Sync,
     tally: &mut Tally,
 ) -> Groups {
-    let destination = &context.destination;
-    let brokers: Vec<BrokerId> = destination.leaders().brokers.keys().copied().collect();
-    let asked = brokers.iter().map(async |broker| {
-        let connection = destination.broker(*broker, Lane::Groups).await?;
-        read_groups(&connection, &wanted, context.request_timeout).await
-    });
+    let answers = read_all(&context.destination, wanted, context.request_timeout).await;
+    let has_brokers = !answers.is_empty();
     let (mut found, failed) = (BTreeMap::new(), tally.failed);
-    for (broker, answer) in brokers.iter().zip(join_all(asked).await) {
+    for (broker, answer) in answers {
         let answer = answer.unwrap_or_else(|error| {
             tally.unreached(&format!("groups of destination broker {broker}"), &error);
             Default::default()
@@ -117,7 +113,7 @@ async fn read(
             match offsets {
                 Ok(offsets) => {
                     let group = Group {
-                        coordinator: *broker,
+                        coordinator: broker,
                         is_share: answer.shares.contains(&name),
                         offsets,
                     };
@@ -130,7 +126,7 @@ async fn read(
             }
         }
     }
-    let is_complete = !brokers.is_empty() && tally.failed == failed;
+    let is_complete = has_brokers && tally.failed == failed;
     Groups { found, is_complete }
 }
 

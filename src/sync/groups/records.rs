@@ -3,25 +3,25 @@
 
 use std::sync::Arc;
 
-use super::context::MirrorContext;
 use crate::coordinator::{Handle, Unavailable};
 use crate::domain::state_topic::group_records::{
     GroupKey, GroupRecords, GroupValue, inherited_topics,
 };
+use crate::sync::context::MirrorContext;
 
 /// A new value for a key, or its removal.
-pub(super) type Change = (GroupKey, Option<GroupValue>);
+pub(in crate::sync) type Change = (GroupKey, Option<GroupValue>);
 
 /// The records of a mirror that this process coordinates.
 #[derive(Debug)]
-pub(super) struct Recorded {
+pub(in crate::sync) struct Recorded {
     states: Handle,
     mirror: Arc<str>,
-    pub(super) all: GroupRecords,
+    pub(in crate::sync) all: GroupRecords,
 }
 
 impl Recorded {
-    pub(super) async fn read(context: &MirrorContext) -> Result<Self, Unavailable> {
+    pub(in crate::sync) async fn read(context: &MirrorContext) -> Result<Self, Unavailable> {
         Ok(Self {
             all: context.states.group_records(&context.mirror).await?,
             states: context.states.clone(),
@@ -30,7 +30,7 @@ impl Recorded {
     }
 
     /// Writes the changes. After an error the round must not act on them, and the next round reads the records again.
-    pub(super) async fn write(&mut self, changes: Vec<Change>) -> Result<(), Unavailable> {
+    pub(in crate::sync) async fn write(&mut self, changes: Vec<Change>) -> Result<(), Unavailable> {
         if changes.is_empty() {
             return Ok(());
         }

@@ -1,22 +1,37 @@
 //! Syncs committed offsets of consumer groups: reads them at the source and commits them at the destination, so that a consumer that
 //! moves there continues where it was. Must not touch record data. Must not decide which offset to commit: `domain::groups` does.
 //!
-//! One loop for each mirror runs on the mirror's coordinator. A round asks both clusters for the committed offsets of the source's
+//! One loop for each mirror runs on the mirror's coordinator. A round reads, at both clusters, the committed offsets of the source's
 //! groups, fifty groups in a request. If they differ, the source's offset is cut to the range of the destination's log and committed from
-//! outside the group. A group with members refuses such a commit. Every round asks the destination again: brokers forget offsets, and
-//! people delete groups. The state topic says which commits there are truemirror's (`domain/groups/own_commits.rs`).
+//! outside the group. A group with members refuses such a commit. Every round reads the destination again: brokers forget offsets, and
+//! operators delete groups. The state topic says which commits there are truemirror's (`domain/groups/own_commits.rs`).
+
+mod commit;
+mod inherited;
+mod last_round;
+mod offsets;
+mod read;
+pub(super) mod records;
+mod same_logs;
+mod tally;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::StreamExt;
 use futures::future::join_all;
-use futures::stream;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tracing::{debug, info};
 
+use self::commit::commit;
+pub use self::last_round::LastRound;
+use self::last_round::{LAST_ROUND, Wanted, waiting};
+use self::offsets::{Copies, Here, Offsets, OurOffsets};
+pub(super) use self::read::read_all;
+use self::records::Recorded;
+use self::same_logs::{Doubt, SameLogs};
+use self::tally::Tally;
 use crate::config::NameFilter;
 use crate::coordinator::Unavailable;
 use crate::domain::failover::forecast::repeated;
@@ -27,20 +42,11 @@ use crate::domain::status::JobName;
 use crate::domain::types::{BrokerId, TopicPartition};
 use crate::kafka::cluster::{Lane, Side, Topics};
 use crate::kafka::group_offsets::{
-    GroupCallError, Logs, commit_at, coordinators, has_members, list_groups, logs, read_groups,
-    read_offsets_at, refuses_for_members,
+    GroupCallError, Logs, coordinators, has_members, list_groups, logs, read_offsets_at,
 };
-use crate::sync::committed::{COMMITS_AT_ONCE, Copies, Here, Offsets, OurOffsets};
 use crate::sync::context::MirrorContext;
-use crate::sync::inherited;
 use crate::sync::jobs::RoundError;
-pub use crate::sync::last_round::LastRound;
-use crate::sync::last_round::{LAST_ROUND, Wanted, waiting};
-use crate::sync::recorded_groups::Recorded;
-use crate::sync::same_logs::{Doubt, SameLogs};
 use crate::sync::source_topics::unchanged;
-use crate::sync::tally::Tally;
-use crate::wire::error_code::ErrorCode;
 
 /// Time between two searches for records of groups that the destination has forgotten.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(3_600);
@@ -269,7 +275,8 @@ impl Job {
         for offsets in commits.values_mut() {
             offsets.retain(|name, _| still.get(name) == copies.get(name));
         }
-        self.commit(commits, &here, tally).await;
+        let (context, shares) = (&self.context, &self.shares);
+        commit(context, commits, &here, shares, &mut self.ours, tally).await;
         if matches!(scope, Scope::All) && tally.failed == 0 {
             self.context.jobs.show_repeats(Some(tally.repeats));
         }
@@ -350,24 +357,12 @@ impl Job {
         copies: &Copies,
         tally: &mut Tally,
     ) -> BTreeMap<Arc<str>, Offsets> {
-        let brokers: Vec<BrokerId> = self
-            .context
-            .source
-            .leaders()
-            .brokers
-            .keys()
-            .copied()
-            .collect();
         let wanted =
             |group: &str| (self.filter.as_ref()).is_some_and(|filter| filter.matches(group));
-        let reads = brokers.iter().map(async |broker| {
-            let connection = self.context.source.broker(*broker, Lane::Groups).await?;
-            read_groups(&connection, wanted, self.context.request_timeout).await
-        });
-        let answers = join_all(reads).await;
+        let answers = read_all(&self.context.source, wanted, self.context.request_timeout).await;
         self.shares.clear();
         let mut found: BTreeMap<Arc<str>, Offsets> = BTreeMap::new();
-        for (broker, answer) in brokers.iter().zip(answers) {
+        for (broker, answer) in answers {
             let answer = match answer {
                 Ok(answer) => answer,
                 Err(error) => {
@@ -470,14 +465,11 @@ impl Job {
             for (group, offsets) in answer {
                 match offsets {
                     Ok(offsets) => {
-                        let coordinator = *broker;
-                        here.insert(
-                            group,
-                            Here {
-                                coordinator,
-                                offsets,
-                            },
-                        );
+                        let found = Here {
+                            coordinator: *broker,
+                            offsets,
+                        };
+                        here.insert(group, found);
                     }
                     Err(code) => {
                         let what = format!("group {group} at the destination");
@@ -581,54 +573,6 @@ impl Job {
                 tally.active += 1;
             }
         }
-    }
-
-    async fn commit(
-        &mut self,
-        commits: BTreeMap<Arc<str>, Offsets>,
-        here: &BTreeMap<Arc<str>, Here>,
-        tally: &mut Tally,
-    ) {
-        let (context, shares) = (&self.context, &self.shares);
-        let commits = commits.into_iter();
-        let commits: Vec<_> = commits
-            .filter_map(|(group, offsets)| Some((here.get(&group)?.coordinator, group, offsets)))
-            .collect();
-        let sent = stream::iter(commits).map(|(broker, group, offsets)| async move {
-            let (at, is_share) = ((&context.destination, broker), shares.contains(&group));
-            let answers = commit_at(at, &group, is_share, &offsets, context.request_timeout).await;
-            (group, answers)
-        });
-        let outcomes: Vec<_> = sent.buffer_unordered(COMMITS_AT_ONCE).collect().await;
-        for (group, outcome) in outcomes {
-            match outcome {
-                Ok(answers) => self.committed(&group, answers, tally),
-                Err(error) => tally.unreached(&format!("commit for group {group}"), &error),
-            }
-        }
-    }
-
-    fn committed(
-        &mut self,
-        group: &Arc<str>,
-        answers: Vec<(TopicPartition, ErrorCode)>,
-        tally: &mut Tally,
-    ) {
-        let mut is_active = false;
-        for (name, code) in answers {
-            match code {
-                ErrorCode::NONE => {
-                    tally.committed += 1;
-                    self.ours.taken(group, &name);
-                }
-                code if refuses_for_members(code) => is_active = true,
-                code => {
-                    let what = format!("commit for group {group}, {name}");
-                    tally.of_group(Side::Destination, group, &what, code);
-                }
-            }
-        }
-        tally.active += u64::from(is_active);
     }
 
     fn report(&mut self, tally: &Tally, begun: Instant) {

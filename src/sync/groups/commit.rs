@@ -1,0 +1,55 @@
+//! Commits the offsets of groups at the destination. Must not decide which offsets: `offsets` does.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use futures::{StreamExt, stream};
+
+use super::offsets::{COMMITS_AT_ONCE, Here, Offsets, OurOffsets};
+use super::tally::Tally;
+use crate::kafka::cluster::Side;
+use crate::kafka::group_offsets::{commit_at, refuses_for_members};
+use crate::sync::context::MirrorContext;
+use crate::wire::error_code::ErrorCode;
+
+/// Sends each group's `commits` to its coordinator, and notes the accepted commits in `ours`. `shares` names the share groups.
+pub(super) async fn commit(
+    context: &MirrorContext,
+    commits: BTreeMap<Arc<str>, Offsets>,
+    here: &BTreeMap<Arc<str>, Here>,
+    shares: &BTreeSet<Arc<str>>,
+    ours: &mut OurOffsets,
+    tally: &mut Tally,
+) {
+    let commits = commits.into_iter();
+    let commits: Vec<_> = commits
+        .filter_map(|(group, offsets)| Some((here.get(&group)?.coordinator, group, offsets)))
+        .collect();
+    let sent = stream::iter(commits).map(|(broker, group, offsets)| async move {
+        let (at, is_share) = ((&context.destination, broker), shares.contains(&group));
+        let answers = commit_at(at, &group, is_share, &offsets, context.request_timeout).await;
+        (group, answers)
+    });
+    let outcomes: Vec<_> = sent.buffer_unordered(COMMITS_AT_ONCE).collect().await;
+    for (group, outcome) in outcomes {
+        let answers = outcome.unwrap_or_else(|error| {
+            tally.unreached(&format!("commit for group {group}"), &error);
+            Vec::new()
+        });
+        let mut is_active = false;
+        for (name, code) in answers {
+            match code {
+                ErrorCode::NONE => {
+                    tally.committed += 1;
+                    ours.taken(&group, &name);
+                }
+                code if refuses_for_members(code) => is_active = true,
+                code => {
+                    let what = format!("commit for group {group}, {name}");
+                    tally.of_group(Side::Destination, &group, &what, code);
+                }
+            }
+        }
+        tally.active += u64::from(is_active);
+    }
+}

@@ -1,0 +1,100 @@
+//! The clusters and settings of a mirror, and its records in the state topic. Must not send a request about a topic to a cluster.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::step_error::StepError;
+use crate::coordinator::{Handle, Upstream};
+use crate::domain::state_topic::state::{DesiredState, PartitionState};
+use crate::domain::state_topic::values::{MirrorPartition, PartitionValue, TopicValue};
+use crate::kafka::cluster::Cluster;
+use crate::removal::Settings;
+use crate::sync::groups::LastRound;
+use crate::sync::read_only::ReadOnly;
+use crate::takeover::Takeover;
+
+/// The arguments that all parts and steps share.
+#[derive(Debug)]
+pub(super) struct Context {
+    pub(super) mirror: Arc<str>,
+    pub(super) states: Handle,
+    pub(super) source: Cluster,
+    pub(super) destination: Cluster,
+    pub(super) settings: Settings,
+    pub(super) wall_clock_ms: fn() -> i64,
+    pub(super) request_timeout: Duration,
+    pub(super) last_round: Option<LastRound>,
+    pub(super) read_only: Arc<ReadOnly>,
+    pub(super) takeover: Option<Takeover>,
+    pub(super) upstream: Upstream,
+}
+
+impl Context {
+    /// True if this process coordinates the mirror: the coordinator creates, widens and holds topics.
+    pub(super) fn coordinates(&self) -> bool {
+        self.states.coordinates(&self.mirror)
+    }
+
+    /// True for a topic config that is not copied.
+    pub(super) fn excludes(&self, key: &str) -> bool {
+        self.settings.config_exclude.matches(key)
+    }
+
+    /// The record of a topic in the read model, which can lag.
+    pub(super) fn record(&self, topic: &Arc<str>) -> Option<TopicValue> {
+        self.states.model().topic(&self.mirror, topic)
+    }
+
+    pub(super) fn records(&self) -> BTreeMap<Arc<str>, TopicValue> {
+        self.states.model().topics(&self.mirror)
+    }
+
+    pub(super) fn partition(&self, topic: &Arc<str>, index: i32) -> Option<PartitionValue> {
+        let key = MirrorPartition::new(&self.mirror, topic, index);
+        self.states.model().partition(&key)
+    }
+
+    pub(super) fn desired(&self, topic: &Arc<str>) -> DesiredState {
+        self.record(topic).unwrap_or_default().desired
+    }
+
+    /// The desired state for creating, widening and holding a topic. A topic counts as mirrored while its stop waits for new partitions.
+    pub(super) fn prepared_for(&self, topic: &Arc<str>) -> DesiredState {
+        let record = self.record(topic).unwrap_or_default();
+        record.desired_of(PartitionState::Unknown)
+    }
+
+    /// True if the mirror's coordinator is recreating or truncating the topic.
+    pub(super) fn is_recreating(&self, topic: &Arc<str>) -> bool {
+        self.record(topic).is_some_and(|r| r.recreating.is_some())
+    }
+
+    /// The other mirror that has the topic.
+    pub(super) fn rival(&self, topic: &Arc<str>) -> Option<Arc<str>> {
+        self.states.model().rival(&self.mirror, topic)
+    }
+
+    /// The current record of a topic. Only the mirror's coordinator gets a response, so the response is also the right to act.
+    pub(super) async fn read_record(
+        &self,
+        topic: &Arc<str>,
+    ) -> Result<Option<TopicValue>, StepError> {
+        let (mirror, topic) = (Arc::clone(&self.mirror), Arc::clone(topic));
+        Ok(self.states.topic_here(mirror, topic).await?)
+    }
+
+    pub(super) async fn write_record(
+        &self,
+        topic: &Arc<str>,
+        value: TopicValue,
+    ) -> Result<(), StepError> {
+        let (mirror, topic) = (Arc::clone(&self.mirror), Arc::clone(topic));
+        Ok(self.states.remember_topic(mirror, topic, value).await?)
+    }
+
+    pub(super) async fn remove_record(&self, topic: &Arc<str>) -> Result<(), StepError> {
+        let (mirror, topic) = (Arc::clone(&self.mirror), Arc::clone(topic));
+        Ok(self.states.forget_topic(mirror, topic).await?)
+    }
+}

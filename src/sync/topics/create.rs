@@ -1,0 +1,190 @@
+//! Creates a topic at the destination, or adds partitions to it. Must not decide when: `domain::topics::desired` does.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use tracing::info;
+
+use super::context::Context;
+use super::describe::{at_source, count, source_configs, wait_for_leaders};
+use super::events::Ready;
+use super::own_configs;
+use super::step_error::{StepError, refused};
+use crate::domain::state_topic::values::TopicValue;
+use crate::domain::topics::desired::{
+    HeldRule, Policy, Step, Values, creation, held_configs, next_step, restored_configs,
+};
+use crate::domain::types::TopicId;
+use crate::kafka::admin::{AdminError, Configs, NewTopic, create_partitions, create_topic};
+use crate::kafka::cluster::Side;
+use crate::kafka::connection::Connection;
+use crate::wire::error_code::ErrorCode;
+
+/// Does `step` for a topic that has `partitions` at the source, and waits until all of its partitions have leaders.
+pub(super) async fn prepare(
+    context: &Context,
+    topic: &Arc<str>,
+    partitions: i32,
+    step: Step,
+    source_topic_id: TopicId,
+    was_refused: bool,
+) -> Result<Ready, StepError> {
+    match step {
+        Step::Create => create(context, topic, partitions, source_topic_id, was_refused).await?,
+        Step::Grow { to } => grow(context, topic, to).await?,
+        Step::Nothing => {}
+        Step::Refuse { reason } => return Err(StepError::Refused(reason)),
+    }
+    let found = wait_for_leaders(context, topic, partitions).await?;
+    // Somebody else may have created the topic meanwhile, with another number of partitions.
+    match next_step(partitions, Some(count(&found))) {
+        Step::Nothing => Ok(Ready {
+            destination_topic_id: found.topic_id,
+            partitions,
+        }),
+        Step::Refuse { reason } => Err(StepError::Refused(reason)),
+        Step::Create | Step::Grow { .. } => Err(StepError::Waiting(
+            "the destination has not added all partitions yet".into(),
+        )),
+    }
+}
+
+/// Creates a topic with the held configs. The configs to restore are written down first: the topic may be stopped before it is ever held.
+/// If the topic `was_refused` before, a request with `validate_only` comes first. Otherwise every retry would write
+/// a record and remove it again. This request counts against the quota, too.
+pub(super) async fn create(
+    context: &Context,
+    topic: &Arc<str>,
+    partitions: i32,
+    source_topic_id: TopicId,
+    was_refused: bool,
+) -> Result<(), StepError> {
+    let source = source_configs(context, topic).await?;
+    let source = source.configs(&Configs::new());
+    // The configs are those of the mirrored topic only if the source still has this topic.
+    at_source(context, topic, source_topic_id).await?;
+    let factor = context.settings.replication_factor;
+    let exclude = |key: &str| context.excludes(key);
+    let policy = Policy {
+        config_exclude: &exclude,
+        replication_factor: factor,
+    };
+    let wanted = creation(partitions, &source, policy);
+    let mut new = NewTopic {
+        name: Arc::clone(topic),
+        partitions: wanted.partitions,
+        replication_factor: wanted.replication_factor,
+        configs: wanted.configs.into_iter().collect(),
+    };
+    let connection = context.destination.controller().await?;
+    let held = held_configs(&source.effective, &Values::new());
+    let step_error = |error| refused(error, Side::Destination, topic, "Create", factor);
+    if was_refused
+        && let Err(error) = try_to_create(&connection, &mut new, true, &held, context).await
+        && error.code() != Some(ErrorCode::TOPIC_ALREADY_EXISTS)
+    {
+        return Err(step_error(error));
+    }
+    let known = context.read_record(topic).await?;
+    let is_new = known.is_none();
+    let mut kept = own_configs::recorded(context, &known.unwrap_or_default().restored_configs);
+    own_configs::fit(context, &connection, &new, &mut kept).await;
+    let mut restored = restored_configs(&source, &held, &exclude, &|key| kept.get(key).cloned());
+    for (key, value) in kept.into_iter().filter(|(key, _)| !held.contains_key(key)) {
+        // The record keeps the config until the topic exists.
+        restored.push((Arc::clone(&key), Some(Arc::clone(&value))));
+        new.configs.push((key, value));
+    }
+    let remembered = TopicValue {
+        source_topic_id,
+        restored_configs: restored,
+        ..TopicValue::default()
+    };
+    context.write_record(topic, remembered).await?;
+    let error = match try_to_create(&connection, &mut new, false, &held, context).await {
+        Ok(left_out) => {
+            info!(
+                mirror = %context.mirror, %topic, partitions, replication_factor = new.replication_factor,
+                "topic created"
+            );
+            if !left_out.is_empty() {
+                // The sync of configs logs each of them, and tries it again.
+                info!(
+                    mirror = %context.mirror, %topic, without = %left_out.join(" "),
+                    "topic is created without configs that the destination refuses"
+                );
+            }
+            return Ok(());
+        }
+        Err(error) if error.code() == Some(ErrorCode::TOPIC_ALREADY_EXISTS) => None,
+        Err(error) => Some(step_error(error)),
+    };
+    // If the topic was refused, or somebody else has created it, there is nothing to restore.
+    if is_new && matches!(error, None | Some(StepError::Refused(_))) {
+        context.remove_record(topic).await?;
+    }
+    error.map_or(Ok(()), Err)
+}
+
+/// Creates the topic, or only validates it. Leaves out the configs that the destination refuses, and returns them.
+async fn try_to_create(
+    connection: &Connection,
+    new: &mut NewTopic,
+    validate_only: bool,
+    held: &BTreeMap<Arc<str>, HeldRule>,
+    context: &Context,
+) -> Result<Vec<String>, AdminError> {
+    let limit = context.request_timeout;
+    let mut left_out = Vec::new();
+    let mut created = create_topic(connection, new, validate_only, limit).await;
+    if let Err(error) = &created
+        && error.code().is_some_and(ErrorCode::blames_a_config)
+    {
+        left_out = leave_refused_out(connection, new, held, context).await?;
+        if !left_out.is_empty() {
+            created = create_topic(connection, new, validate_only, limit).await;
+        }
+    }
+    created.map(|_| left_out)
+}
+
+/// Removes the configs that the destination refuses from a topic to be created, and returns them. Tries one further config at a time,
+/// beside the held ones.
+async fn leave_refused_out(
+    connection: &Connection,
+    new: &mut NewTopic,
+    held: &BTreeMap<Arc<str>, HeldRule>,
+    context: &Context,
+) -> Result<Vec<String>, AdminError> {
+    let all = std::mem::take(&mut new.configs).into_iter();
+    let (held, copied): (Vec<_>, Vec<_>) = all.partition(|(key, _)| held.contains_key(key));
+    new.configs = held;
+    let mut left_out = Vec::new();
+    for (key, value) in copied {
+        let mut tried = new.clone();
+        tried.configs.push((Arc::clone(&key), Arc::clone(&value)));
+        match create_topic(connection, &tried, true, context.request_timeout).await {
+            Err(error @ AdminError::Request(_)) => return Err(error),
+            Err(error) if error.code().is_some_and(ErrorCode::blames_a_config) => {
+                left_out.push(format!("{key}={value}"));
+            }
+            // Other errors show when the topic is created.
+            Ok(_) | Err(_) => new.configs = tried.configs,
+        }
+    }
+    Ok(left_out)
+}
+
+async fn grow(context: &Context, topic: &Arc<str>, to: i32) -> Result<(), StepError> {
+    let factor = context.settings.replication_factor;
+    let connection = context.destination.controller().await?;
+    match create_partitions(&connection, topic, to, context.request_timeout).await {
+        Ok(()) => {
+            info!(mirror = %context.mirror, topic = %topic, partitions = to, "partitions added to the destination topic");
+            Ok(())
+        }
+        // Somebody else was faster. The check after this step sees the result.
+        Err(error) if error.code() == Some(ErrorCode::INVALID_PARTITIONS) => Ok(()),
+        Err(error) => Err(refused(error, Side::Destination, topic, "Alter", factor)),
+    }
+}

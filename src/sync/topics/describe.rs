@@ -1,0 +1,135 @@
+//! Reads the metadata and the configs of one topic at either cluster. Must not change a topic.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep};
+
+use super::context::Context;
+use super::step_error::{StepError, describe_refused};
+use crate::domain::types::TopicId;
+use crate::host::random::random;
+use crate::kafka::admin::{Configs, Refusal, describe_configs};
+use crate::kafka::backoff::Backoff;
+use crate::kafka::cluster::{Lane, Side, TopicMetadata, Topics};
+use crate::kafka::connection::Connection;
+use crate::kafka::source_topic::SourceTopic;
+use crate::sync::source_topics::is_same;
+use crate::wire::error_code::ErrorCode;
+
+/// How long a created or widened topic may take until metadata shows all of its leaders; then the next round retries.
+const LEADERS_DEADLINE: Duration = Duration::from_secs(15);
+
+/// Pauses between polls for a change that brokers make by themselves.
+pub(super) const POLLS: Backoff = Backoff {
+    first: Duration::from_millis(50),
+    cap: Duration::from_secs(1),
+};
+
+/// How many partitions metadata shows.
+pub(super) fn count(topic: &TopicMetadata) -> i32 {
+    i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX)
+}
+
+/// True if every partition has a leader.
+pub(super) fn is_led(topic: &TopicMetadata) -> bool {
+    topic.partitions.values().all(|p| p.leader.is_some())
+}
+
+/// The topic as the destination shows it once it has at least `partitions`, all of them led.
+pub(super) async fn wait_for_leaders(
+    context: &Context,
+    topic: &Arc<str>,
+    partitions: i32,
+) -> Result<TopicMetadata, StepError> {
+    let deadline = Instant::now() + LEADERS_DEADLINE;
+    let mut polls = 0_u32;
+    loop {
+        let names = Topics::Named(vec![Arc::clone(topic)]);
+        let metadata = context.destination.refresh(names).await?;
+        if let Some(found) = metadata.topics.get(topic)
+            && found.error.is_none()
+            && count(found) >= partitions
+            && is_led(found)
+        {
+            return Ok(found.clone());
+        }
+        if Instant::now() >= deadline {
+            return Err(StepError::Waiting(format!(
+                "the destination shows no leader for some of the {partitions} partitions"
+            )));
+        }
+        polls = polls.saturating_add(1);
+        sleep(POLLS.pause(polls, random())).await;
+    }
+}
+
+/// The topic as the destination has it.
+pub(super) async fn at_destination(
+    context: &Context,
+    topic: &Arc<str>,
+) -> Result<Option<TopicMetadata>, StepError> {
+    let names = Topics::Named(vec![Arc::clone(topic)]);
+    let metadata = context.destination.refresh(names).await?;
+    match metadata.topics.get(topic) {
+        None => Ok(None),
+        Some(found) if found.error == ErrorCode::UNKNOWN_TOPIC_OR_PARTITION => Ok(None),
+        Some(found) if found.error.is_none() => Ok(Some(found.clone())),
+        Some(found) => Err(StepError::Waiting(format!(
+            "the destination answers {} for the topic",
+            found.error
+        ))),
+    }
+}
+
+/// The topic as the source has it, if it is the one that is mirrored.
+pub(super) async fn at_source(
+    context: &Context,
+    topic: &Arc<str>,
+    topic_id: TopicId,
+) -> Result<TopicMetadata, StepError> {
+    let names = Topics::Named(vec![Arc::clone(topic)]);
+    let metadata = context.source.refresh(names).await?;
+    let found = metadata.topics.get(topic);
+    let found = found.filter(|found| is_same(topic_id, found) && !found.partitions.is_empty());
+    found.cloned().ok_or_else(|| {
+        StepError::Waiting("the source does not have the topic that is mirrored".into())
+    })
+}
+
+pub(super) async fn describe(
+    connection: &Connection,
+    topic: &Arc<str>,
+    timeout: Duration,
+) -> Result<Result<Configs, Refusal>, StepError> {
+    let answers = describe_configs(connection, std::slice::from_ref(topic), timeout).await?;
+    let mut answers = answers.into_iter();
+    let answer = answers.find(|(name, _)| name == topic);
+    let (_, configs) = answer.ok_or_else(|| {
+        StepError::Waiting("the answer to DescribeConfigs does not contain the topic".into())
+    })?;
+    Ok(configs)
+}
+
+/// The configs of the destination's topic.
+pub(super) async fn destination_configs(
+    context: &Context,
+    connection: &Connection,
+    topic: &Arc<str>,
+) -> Result<Configs, StepError> {
+    let found = describe(connection, topic, context.request_timeout).await?;
+    found.map_err(|refusal| describe_refused(Side::Destination, topic, refusal))
+}
+
+/// The configs of the source's topic, without the values that a mirror into the source holds.
+pub(super) async fn source_configs(
+    context: &Context,
+    topic: &Arc<str>,
+) -> Result<SourceTopic, StepError> {
+    let restored = || (context.upstream).restored(topic, context.source.leaders().topic_id(topic));
+    let before = restored();
+    let connection = context.source.any(Lane::Control).await?;
+    let found = describe(&connection, topic, context.request_timeout).await?;
+    let found = found.map(|found| SourceTopic::new(found, &[before, restored()].concat()));
+    found.map_err(|refusal| describe_refused(Side::Source, topic, refusal))
+}

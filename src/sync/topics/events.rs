@@ -1,0 +1,82 @@
+//! The events that the reconciler handles, and the effects that its parts return. Must not hold state.
+
+use std::sync::Arc;
+
+use futures::future::BoxFuture;
+use tokio::sync::watch;
+
+use super::step_error::StepError;
+use crate::domain::topics::desired::{Hold, Step};
+use crate::domain::types::TopicId;
+use crate::kafka::cluster::{ClusterError, Metadata};
+
+/// The result of a future that the reconciler runs.
+pub(super) enum Event {
+    /// The listings of the source and of the destination.
+    Listed(Listing, Listing),
+    StepEnded(Arc<str>, StepResult),
+    /// The topic was held a while ago. If another mirror wants it too, the state topic says so by now.
+    Claimed(Arc<str>, Hold),
+    /// A write to the state topic has ended: true if it succeeded.
+    Written(bool),
+    /// The write that ends the wait of stops is over.
+    AdditionsEnded,
+    /// The source's state topic has new records.
+    SourceStatesChanged(watch::Receiver<u64>),
+    /// The source's state topic is not read any more: the process ends.
+    SourceStatesClosed,
+}
+
+/// All topics of a cluster.
+pub(super) type Listing = Result<Arc<Metadata>, ListingError>;
+
+#[derive(Debug, thiserror::Error)]
+pub(super) enum ListingError {
+    #[error(transparent)]
+    Cluster(#[from] ClusterError),
+    #[error("the source does not respond to the Metadata request")]
+    Silent,
+}
+
+/// A step for one topic.
+pub(super) enum Work {
+    /// With the number of partitions that the source has.
+    Prepare(i32, Step),
+    Hold,
+    Restore,
+    Recreate,
+}
+
+/// The result of each kind of [`Work`].
+pub(super) enum StepResult {
+    Prepared(i32, Result<Ready, StepError>),
+    Held(Result<Hold, StepError>),
+    Restored(Result<(), StepError>),
+    Recreated(Result<Option<Ready>, StepError>),
+}
+
+/// A topic that both clusters have.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Ready {
+    pub(super) destination_topic_id: TopicId,
+    pub(super) partitions: i32,
+}
+
+/// A request of a part to the reconciler.
+pub(super) enum Effect {
+    /// Begin the next round soon.
+    Retry,
+    /// Queue a step for this topic.
+    Queue(Arc<str>, Work),
+    /// Run this future at once.
+    Run(BoxFuture<'static, Event>),
+}
+
+impl Effect {
+    pub(super) fn run(future: impl Future<Output = Event> + Send + 'static) -> Self {
+        Self::Run(Box::pin(future))
+    }
+}
+
+/// The effects of one event, in order.
+pub(super) type Effects = Vec<Effect>;

@@ -1,0 +1,264 @@
+//! Holds a topic: sets the configs under which brokers neither refuse, change nor delete copied records, and waits until every leader has
+//! them. Must not decide which configs: `domain::topics::desired` does.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep};
+use tracing::info;
+
+use super::context::Context;
+use super::describe::{
+    POLLS, at_destination, at_source, count, describe, destination_configs, source_configs,
+};
+use super::step_error::{StepError, describe_refused, refused};
+use crate::domain::error_chain::chain;
+use crate::domain::state_topic::state::PartitionState;
+use crate::domain::state_topic::values::TopicValue;
+use crate::domain::topics::configs::to_be_held;
+use crate::domain::topics::desired::{
+    Hold, Wanted, held_configs, max_message_bytes, restored_configs, tombstones_kept,
+};
+use crate::domain::types::{TopicId, TopicPartition};
+use crate::host::random::random;
+use crate::kafka::admin::{AdminError, incremental_alter_configs, topic_configs};
+use crate::kafka::cluster::{Lane, Side};
+use crate::kafka::group_offsets::logs;
+use crate::kafka::source_topic::SourceTopic;
+use crate::sync::source_topics::is_same;
+use crate::wire::error_code::ErrorCode;
+
+/// How long the leaders may take to show configs that were set.
+const HOLD_DEADLINE: Duration = Duration::from_secs(30);
+
+/// The mirror's coordinator holds a topic that `is_wanted`. All other processes wait for that.
+pub(super) async fn hold_or_wait(
+    context: &Context,
+    topic: &Arc<str>,
+    ids: (TopicId, TopicId),
+    partitions: i32,
+    is_wanted: bool,
+) -> Result<Hold, StepError> {
+    let elsewhere = wait_for_hold(context, topic);
+    if is_wanted {
+        let here = hold(context, topic, ids);
+        let result = context
+            .states
+            .here_or_elsewhere(&context.mirror, here, elsewhere);
+        return result.await;
+    }
+    // A topic that is being stopped stays held, but is not held anew. A silent source must not delay its restore.
+    tokio::select! {
+        biased;
+        result = elsewhere => result,
+        () = all_stopped(context, topic, partitions) => Err(StepError::Unreached("the topic is stopped".into())),
+    }
+}
+
+/// Ends when the state topic has these partitions as STOPPED. The deadlines of [`wait_for_hold`], which runs beside it, limit the wait.
+async fn all_stopped(context: &Context, topic: &Arc<str>, partitions: i32) {
+    let mut changes = context.states.model().watch();
+    let is_stopped = |index| {
+        let value = context.partition(topic, index);
+        value.is_some_and(|value| value.state == PartitionState::Stopped)
+    };
+    while !(0..partitions).all(is_stopped) && changes.changed().await.is_ok() {}
+}
+
+/// Puts the held configs in force and waits until every leader shows them. The configs to restore are written down first: the source may
+/// be gone when they are needed.
+async fn hold(
+    context: &Context,
+    topic: &Arc<str>,
+    (source_topic_id, destination_topic_id): (TopicId, TopicId),
+) -> Result<Hold, StepError> {
+    let there = source_configs(context, topic).await?;
+    // The configs are those of the mirrored topic only if the source still has this topic.
+    at_source(context, topic, source_topic_id).await?;
+    let here = at_destination(context, topic).await?;
+    let Some(here) = here.filter(|here| is_same(destination_topic_id, here)) else {
+        return Err(StepError::Waiting(
+            "the destination does not have the topic that is mirrored".into(),
+        ));
+    };
+    let connection = context.destination.any(Lane::Control).await?;
+    let found = destination_configs(context, &connection, topic).await?;
+    let source = there.configs(&found);
+    let found = topic_configs(&found);
+    let held = held_configs(&source.effective, &found.effective);
+    let known = context.read_record(topic).await?.unwrap_or_default();
+    let model = context.states.model();
+    let is_way_back = context.upstream.has_copied_into(topic, source_topic_id)
+        || model.has_copied_into(topic, destination_topic_id);
+    if is_way_back && known.was_with_clients() && context.last_round.is_some() {
+        inherit_commits(context, topic, count(&here)).await?;
+    }
+    let known = known.restored_configs;
+    let exclude = |key: &str| context.excludes(key);
+    let missing = to_be_held(&source, &found, &known, exclude);
+    // A config that is held already has lost its former value: take the remembered one.
+    let before = |key: &str| match known.iter().find(|(known, _)| **known == *key) {
+        Some((_, value)) => value.clone(),
+        None => found.own.get(key).cloned(),
+    };
+    let remembered = TopicValue {
+        source_topic_id,
+        destination_topic_id,
+        restored_configs: restored_configs(&source, &held, &exclude, &before),
+        first_partitions: Some(count(&here)),
+        ..TopicValue::default()
+    };
+    context.write_record(topic, remembered).await?;
+    if !missing.is_empty() {
+        let changes: Vec<_> = missing
+            .iter()
+            .map(|(key, value)| (Arc::clone(key), Some(Arc::clone(value))))
+            .collect();
+        incremental_alter_configs(&connection, topic, &changes, context.request_timeout)
+            .await
+            .map_err(|error| hold_refused(error, topic, &missing))?;
+    }
+
+    let held = wait_until_held(context, topic, &there, &known).await?;
+    let max_message_bytes = held.map_err(|reason| {
+        StepError::Refused(format!(
+            "the configs that a mirrored topic needs are not in force after {} s: {reason}; something may change them \
+             back: look at the topic with kafka-configs.sh --describe --entity-type topics --entity-name {topic}",
+            HOLD_DEADLINE.as_secs()
+        ))
+    })?;
+    if !missing.is_empty() {
+        let set: Vec<_> = missing.iter().map(|(k, v)| format!("{k}={v}")).collect();
+        info!(mirror = %context.mirror, %topic, set = %set.join(" "), "topic configs held");
+    }
+    Ok(Hold {
+        max_message_bytes,
+        tombstones_kept: tombstones_kept(&source.effective),
+    })
+}
+
+/// Records that the commits at the destination date from before this copy, with the ends of the logs before the first append.
+async fn inherit_commits(
+    context: &Context,
+    topic: &Arc<str>,
+    partitions: i32,
+) -> Result<(), StepError> {
+    let names = (0..partitions).map(|partition| TopicPartition::new(topic, partition));
+    let (logs, _) = logs(&context.destination, names.clone(), context.request_timeout).await;
+    let ends = names.map(|name| {
+        let unknown =
+            || StepError::Waiting(format!("the destination does not say where {name} ends"));
+        Ok((name.partition, *logs.get(&name).ok_or_else(unknown)?.end()))
+    });
+    let ends = ends.collect::<Result<_, StepError>>()?;
+    let written = (context.states).inherit_commits(&context.mirror, Arc::clone(topic), ends);
+    Ok(written.await?)
+}
+
+/// Waits until every leader shows the held configs. The mirror's coordinator, another sidecar, puts them in force.
+async fn wait_for_hold(context: &Context, topic: &Arc<str>) -> Result<Hold, StepError> {
+    let source = source_configs(context, topic).await?;
+    let known = context.record(topic).unwrap_or_default().restored_configs;
+    let held = wait_until_held(context, topic, &source, &known).await?;
+    let hold = |max_message_bytes| Hold {
+        max_message_bytes,
+        tombstones_kept: tombstones_kept(&source.in_force),
+    };
+    held.map(hold).map_err(|reason| {
+        StepError::Waiting(format!(
+            "the process that coordinates the mirror has not set the held configs yet: {reason}"
+        ))
+    })
+}
+
+/// Waits until every leader has the held configs in force. After a while, returns why one leader has not.
+async fn wait_until_held(
+    context: &Context,
+    topic: &Arc<str>,
+    source: &SourceTopic,
+    known: &[Wanted],
+) -> Result<Result<usize, String>, StepError> {
+    let deadline = Instant::now() + HOLD_DEADLINE;
+    let mut polls = 0_u32;
+    loop {
+        let shown = leaders_hold(context, topic, source, known).await?;
+        if shown.is_ok() || Instant::now() >= deadline {
+            return Ok(shown);
+        }
+        polls = polls.saturating_add(1);
+        sleep(POLLS.pause(polls, random())).await;
+    }
+}
+
+/// The smallest `max.message.bytes` of the topic's leaders, or why a leader lacks the held configs. Another broker's response does not say
+/// how a leader treats a batch.
+async fn leaders_hold(
+    context: &Context,
+    topic: &Arc<str>,
+    source: &SourceTopic,
+    known: &[Wanted],
+) -> Result<Result<usize, String>, StepError> {
+    let listed = context.destination.leaders();
+    let partitions = listed.topics.get(topic).map(|topic| &topic.partitions);
+    let partitions = partitions.filter(|partitions| !partitions.is_empty());
+    let Some(partitions) = partitions else {
+        context.destination.request_refresh();
+        return Ok(Err("no leaders are known".into()));
+    };
+    let leaders: Option<BTreeSet<_>> = partitions.values().map(|p| p.leader).collect();
+    let Some(leaders) = leaders else {
+        context.destination.request_refresh();
+        return Ok(Err("a partition has no leader".into()));
+    };
+    let mut smallest = i64::MAX;
+    for leader in leaders {
+        let connection = match context.destination.broker(leader, Lane::Control).await {
+            Ok(connection) => connection,
+            Err(error) => {
+                context.destination.request_refresh();
+                return Ok(Err(chain(&error).to_string()));
+            }
+        };
+        let shown = match describe(&connection, topic, context.request_timeout).await {
+            Ok(Ok(configs)) => configs,
+            Ok(Err(refusal)) if refusal.code == ErrorCode::UNKNOWN_TOPIC_OR_PARTITION => {
+                return Ok(Err(format!("broker {leader}: {refusal}")));
+            }
+            Ok(Err(refusal)) => return Err(describe_refused(Side::Destination, topic, refusal)),
+            Err(StepError::Waiting(reason) | StepError::Unreached(reason)) => {
+                return Ok(Err(format!("broker {leader}: {reason}")));
+            }
+            Err(refused) => return Err(refused),
+        };
+        // Brokers of different versions know different keys.
+        let exclude = |key: &str| context.excludes(key);
+        let source = source.configs(&shown);
+        let shown = topic_configs(&shown);
+        let missing = to_be_held(&source, &shown, known, exclude);
+        if let Some((key, value)) = missing.first() {
+            let found = shown.effective.get(key).map_or("nothing", |found| found);
+            return Ok(Err(format!(
+                "broker {leader} has {key}={found} instead of {value}"
+            )));
+        }
+        smallest = smallest.min(max_message_bytes(&shown.effective).unwrap_or(i64::MAX));
+    }
+    Ok(Ok(usize::try_from(smallest).unwrap_or(usize::MAX)))
+}
+
+fn hold_refused(error: AdminError, topic: &str, missing: &[(Arc<str>, Arc<str>)]) -> StepError {
+    match refused(error, Side::Destination, topic, "AlterConfigs", -1) {
+        // Brackets, because the commas of a list would separate configs.
+        StepError::Refused(reason) => StepError::Refused(format!(
+            "{reason}; or set what is needed by hand: kafka-configs.sh --alter --entity-type topics --entity-name {topic} \
+             --add-config '{}'",
+            missing
+                .iter()
+                .map(|(key, value)| format!("{key}=[{value}]"))
+                .collect::<Vec<_>>()
+                .join(",")
+        )),
+        waiting => waiting,
+    }
+}

@@ -1,0 +1,130 @@
+//! Reads and rewrites the FAILED states of a topic that differs from its source, so that their reasons say how far its repair is. Must not
+//! repair the topic.
+
+use std::sync::Arc;
+
+use tracing::error;
+
+use super::context::Context;
+use super::step_error::StepError;
+use crate::domain::failback::recreate::{OnDivergence, Repair, divergence, present_reason};
+use crate::domain::shard::PartitionWrite;
+use crate::domain::state_topic::state::PartitionState;
+use crate::domain::state_topic::values::{Divergence, MirrorPartition, PartitionValue};
+use crate::domain::types::TopicId;
+
+/// The states of the topic's partitions, as their coordinators know them. Leaves out partitions without a state.
+pub(super) async fn partition_states(
+    context: &Context,
+    topic: &Arc<str>,
+) -> Result<Vec<(i32, PartitionValue)>, StepError> {
+    let known = context
+        .states
+        .model()
+        .partitions_of(&context.mirror)
+        .into_keys();
+    let keys: Vec<_> = known.filter(|key| key.partition.topic == *topic).collect();
+    let answers = context.states.read(&context.mirror, keys.clone()).await;
+    let mut found = Vec::with_capacity(keys.len());
+    for (key, answer) in keys.into_iter().zip(answers) {
+        let (value, _) = answer?;
+        found.extend(value.map(|value| (key.partition.partition, value)));
+    }
+    Ok(found)
+}
+
+/// The reason that a partition with a divergence must have now.
+pub(super) fn reason(
+    context: &Context,
+    topic: &str,
+    value: &PartitionValue,
+    repair: Repair<'_>,
+) -> String {
+    present_reason(
+        value,
+        context.settings.on_divergence,
+        repair,
+        (&context.mirror, topic),
+    )
+}
+
+/// Puts the present policy and the `obstacle` into the reasons of all partitions that wait for the repair.
+pub(super) async fn show_obstacle(
+    context: &Context,
+    topic: &Arc<str>,
+    obstacle: Option<&str>,
+) -> Result<(), StepError> {
+    let repair = obstacle.map_or(Repair::Unhindered, Repair::Waits);
+    rewrite(context, topic, |value, found| {
+        let reason = reason(context, topic, value, repair);
+        (value.error_message.as_deref() != Some(&reason)).then_some((reason, Some(found)))
+    })
+    .await
+}
+
+/// Records that the partitions do not differ any more. Their owners compare both logs again once the topic has no mark.
+pub(super) async fn begin_anew(
+    context: &Context,
+    topic: &Arc<str>,
+    topic_id: TopicId,
+    reason: &str,
+) -> Result<(), StepError> {
+    rewrite(context, topic, |_, found| {
+        let waits = Divergence {
+            offset: -1,
+            ..found
+        };
+        found
+            .differs_in(topic_id)
+            .then(|| (reason.to_owned(), Some(waits)))
+    })
+    .await
+}
+
+/// Keeps the topic as it is. The partitions that differ become FAILED for good, with the obstacle.
+pub(super) async fn give_up(
+    context: &Context,
+    topic: &Arc<str>,
+    topic_id: TopicId,
+    obstacle: &str,
+) -> Result<(), StepError> {
+    rewrite(context, topic, |value, found| {
+        let reason = reason(context, topic, value, Repair::GivenUp(obstacle));
+        found.differs_in(topic_id).then_some((reason, None))
+    })
+    .await?;
+    let repair = match context.settings.on_divergence {
+        OnDivergence::Truncate => "truncated",
+        OnDivergence::Fail | OnDivergence::Recreate => "recreated",
+    };
+    error!(mirror = %context.mirror, %topic, reason = %obstacle, "destination topic differs from its source and cannot be {repair}");
+    Ok(())
+}
+
+/// Gives partitions with a divergence the reason and the divergence that `change` returns for them.
+async fn rewrite(
+    context: &Context,
+    topic: &Arc<str>,
+    change: impl Fn(&PartitionValue, Divergence) -> Option<(String, Option<Divergence>)> + Send,
+) -> Result<(), StepError> {
+    let mut writes = Vec::new();
+    for (index, value) in partition_states(context, topic).await? {
+        let Some((reason, divergence)) = divergence(&value).and_then(|found| change(&value, found))
+        else {
+            continue;
+        };
+        let write = PartitionWrite {
+            state: Some(PartitionState::Failed),
+            expected_state_epoch: Some(value.state_epoch),
+            error_message: Some(reason.into()),
+            divergence,
+            retry_attempt: Some(-1),
+            ..PartitionWrite::default()
+        };
+        writes.push((MirrorPartition::new(&context.mirror, topic, index), write));
+    }
+    let answers = context.states.write(&context.mirror, writes).await;
+    // If a write is refused, the partition has a new state. The next check sees it.
+    let failure = answers.into_iter().find_map(Result::err);
+    failure.map_or(Ok(()), |reason| Err(reason.into()))
+}

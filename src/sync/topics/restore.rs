@@ -1,0 +1,112 @@
+//! Gives a stopped topic to its clients: commits the last group offsets, restores the configs, and removes the ACL that denies writes. Must
+//! not decide when a topic is stopped.
+
+use std::sync::Arc;
+
+use tokio::time::sleep;
+use tracing::info;
+
+use super::context::Context;
+use super::describe::{POLLS, at_destination, destination_configs};
+use super::step_error::{StepError, refused};
+use crate::domain::state_topic::values::TopicValue;
+use crate::domain::topics::configs::{in_words, still_to_be_restored};
+use crate::domain::topics::desired::Wanted;
+use crate::domain::types::TopicId;
+use crate::kafka::admin::{AdminError, effective};
+use crate::kafka::cluster::{Lane, Side};
+use crate::sync::alter_configs::alter;
+use crate::sync::source_topics::is_same;
+
+/// Restores a stopped topic: sets the configs that it must have, lets other clients write to it, and writes down that this is done. This
+/// happens once. Later changes of the configs are not undone.
+pub(super) async fn restore(context: &Context, topic: &Arc<str>) -> Result<(), StepError> {
+    // The read model may not show yet that the topic was restored.
+    let found = context.read_record(topic).await?;
+    let Some(mut value) = found.filter(TopicValue::is_to_be_given_back) else {
+        return Ok(());
+    };
+    if !is_still_there(context, topic, value.destination_topic_id).await? {
+        info!(mirror = %context.mirror, %topic, "the destination topic was deleted: truemirror does not restore its configs");
+        value.restored_configs.clear();
+    } else if !value.last_round_made
+        && let Some(groups) = &context.last_round
+    {
+        groups.of(topic).await;
+    }
+    value.last_round_made = true;
+    let has_configs = !value.restored_configs.is_empty();
+    let restored = restore_configs(context, topic, &mut value.restored_configs).await;
+    let write_denied = value.write_denied;
+    context.write_record(topic, value).await?;
+    if has_configs && restored.is_ok() {
+        info!(mirror = %context.mirror, %topic, "topic has its own configs again");
+    }
+    // A refused config must not keep other clients from writing.
+    if write_denied {
+        let read_only = &context.read_only;
+        read_only.lift(std::slice::from_ref(topic)).await?;
+    }
+    restored
+}
+
+/// False if the destination has no topic of this name, or another one. Checks twice: a lagging broker may say so for a moment.
+async fn is_still_there(
+    context: &Context,
+    topic: &Arc<str>,
+    topic_id: TopicId,
+) -> Result<bool, StepError> {
+    let is_there = async || {
+        let found = at_destination(context, topic).await?;
+        Ok(found.is_some_and(|found| is_same(topic_id, &found)))
+    };
+    if is_there().await? {
+        return Ok(true);
+    }
+    sleep(POLLS.cap).await;
+    is_there().await
+}
+
+/// Restores configs of a topic. `configs` keeps those that are still to be restored.
+async fn restore_configs(
+    context: &Context,
+    topic: &Arc<str>,
+    configs: &mut Vec<Wanted>,
+) -> Result<(), StepError> {
+    if configs.is_empty() {
+        return Ok(());
+    }
+    let connection = context.destination.any(Lane::Control).await?;
+    let changes = [(Arc::clone(topic), configs.clone())];
+    let altered = alter(&connection, &changes, context.request_timeout).await?;
+    let is_taken = |one: &Wanted| altered.taken.iter().any(|(_, taken)| taken == one);
+    configs.retain(|one| !is_taken(one));
+    if let Some((_, refusal)) = altered.failed.into_iter().next() {
+        let error = AdminError::Refused {
+            api: "IncrementalAlterConfigs",
+            subject: Arc::clone(topic),
+            refusal,
+        };
+        return Err(refused(error, Side::Destination, topic, "AlterConfigs", -1));
+    }
+    if !altered.refused.is_empty() {
+        let found = destination_configs(context, &connection, topic).await?;
+        let exclude = |key: &str| context.excludes(key);
+        *configs = still_to_be_restored(std::mem::take(configs), &effective(&found), exclude);
+        let mut refusals = altered.refused.into_iter();
+        if let Some((_, (key, value), refusal)) = refusals.find(|(_, one, _)| configs.contains(one))
+        {
+            return Err(StepError::Refused(format!(
+                "the destination refuses {}: {refusal}; have it allow that, or give the key another value with kafka-configs.sh --alter \
+                 --entity-type topics --entity-name {topic}, or name it in mirror.topics.config_exclude",
+                in_words(&key, value.as_deref())
+            )));
+        }
+    }
+    if !configs.is_empty() {
+        return Err(StepError::Waiting(
+            "the answer to IncrementalAlterConfigs does not contain the topic".into(),
+        ));
+    }
+    Ok(())
+}

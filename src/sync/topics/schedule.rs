@@ -1,0 +1,113 @@
+//! When the reconciler lists both clusters, and when it checks the state topic. Must not wait.
+
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use crate::domain::failover::source_liveness::SILENT;
+use crate::host::random::random;
+use crate::kafka::backoff::Backoff;
+use crate::kafka::contact::ContactView;
+
+/// Pauses between rounds while something must be retried.
+pub(super) const RETRIES: Backoff = Backoff {
+    first: Duration::from_millis(500),
+    cap: Duration::from_secs(5),
+};
+
+/// The timers of the reconciler.
+#[derive(Debug)]
+pub(super) struct Schedule {
+    /// `None` while the listing of a round runs.
+    round: Option<Instant>,
+    /// `None` if the state topic has not changed.
+    check: Option<Instant>,
+    /// Something in this round must be retried.
+    needs_retry: bool,
+    /// Rounds in a row, before this one, that needed a retry.
+    retried_rounds: u32,
+}
+
+impl Schedule {
+    pub(super) fn new() -> Self {
+        Self {
+            round: Some(Instant::now()),
+            check: None,
+            needs_retry: false,
+            retried_rounds: 0,
+        }
+    }
+
+    /// The times of the next round and of the next check.
+    pub(super) fn timers(&self) -> (Option<Instant>, Option<Instant>) {
+        (self.round, self.check)
+    }
+
+    pub(super) fn round_started(&mut self) {
+        self.retried_rounds = match std::mem::take(&mut self.needs_retry) {
+            true => self.retried_rounds.saturating_add(1),
+            false => 0,
+        };
+        self.round = None;
+    }
+
+    pub(super) fn round_listed(&mut self, interval: Duration) {
+        self.round = Some(Instant::now() + interval);
+        if self.needs_retry {
+            self.retry();
+        }
+    }
+
+    /// Brings the next round forward, unless a listing runs.
+    pub(super) fn round_within(&mut self, pause: Duration) {
+        self.round = self.round.map(|round| round.min(Instant::now() + pause));
+    }
+
+    /// Makes the next round come after a short pause, which grows while rounds in a row need it.
+    pub(super) fn retry(&mut self) {
+        self.needs_retry = true;
+        self.round_within(RETRIES.pause(self.retried_rounds.saturating_add(1), random()));
+    }
+
+    pub(super) fn check_started(&mut self) {
+        self.check = None;
+    }
+
+    pub(super) fn check_after(&mut self, pause: Duration) {
+        self.check = Some(Instant::now() + pause);
+    }
+
+    /// Checks now, unless a check is planned already.
+    pub(super) fn ensure_check(&mut self) {
+        self.check.get_or_insert_with(Instant::now);
+    }
+}
+
+/// The time limit for listing the source. No partition has an owner before the topics are known, so a stop waits for this listing: it
+/// must not wait longer than for any silent source. Later listings give a slow source the whole `request_timeout`.
+pub(super) fn source_timeout(is_known: bool, source: &ContactView) -> Duration {
+    if is_known {
+        Duration::MAX
+    } else if source.error.is_some() && source.since_last_answer.is_none() {
+        // The state topic loads only after the first listing, so a second listing follows.
+        Duration::from_secs(1)
+    } else {
+        SILENT
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_silent_source_delays_only_the_first_listing_and_not_for_the_request_timeout() {
+        let mut source = ContactView::default();
+        assert_eq!(source_timeout(false, &source), SILENT);
+        source.error = Some("silent".to_owned());
+        assert_eq!(source_timeout(false, &source), Duration::from_secs(1));
+        assert_eq!(source_timeout(true, &source), Duration::MAX);
+        source.since_last_answer = Some(Duration::ZERO);
+        assert_eq!(source_timeout(false, &source), SILENT);
+    }
+}

@@ -1,0 +1,98 @@
+//! Decides which topics belong to the mirror by its configuration, and stops the topics that it excludes. Must not list a cluster.
+
+use std::sync::Arc;
+
+use tracing::{info, warn};
+
+use super::context::Context;
+use super::events::{Effect, Event};
+use crate::config::{NameFilter, OnUnselected};
+use crate::domain::shard::TopicChange;
+use crate::domain::state_topic::state::DesiredState;
+
+/// The current filter of topics, and the filters of earlier configurations.
+#[derive(Debug)]
+pub(super) struct Selection {
+    filter: NameFilter,
+    earlier: Vec<NameFilter>,
+    on_unselected: OnUnselected,
+    /// The log says already which topics outside of the configuration stay as they are.
+    logged: bool,
+}
+
+impl Selection {
+    pub(super) fn new(
+        filter: NameFilter,
+        earlier: Vec<NameFilter>,
+        on_unselected: OnUnselected,
+    ) -> Self {
+        Self {
+            filter,
+            earlier,
+            on_unselected,
+            logged: false,
+        }
+    }
+
+    /// True for a topic that the configuration includes. An excluded topic also counts until it is STOPPED.
+    pub(super) fn includes(&self, context: &Context, name: &Arc<str>) -> bool {
+        self.filter.matches(name)
+            || context
+                .record(name)
+                .is_some_and(|topic| match topic.desired {
+                    DesiredState::Stopped => topic.is_unfinished(),
+                    DesiredState::Mirroring | DesiredState::Paused => self.is_excluded(name),
+                })
+    }
+
+    /// True for a topic that an earlier configuration of this process included, and the current one does not. A topic that neither
+    /// included may belong to another process with another file. Never true with `on_unselected = "keep"`.
+    fn is_excluded(&self, name: &str) -> bool {
+        self.on_unselected == OnUnselected::Stop
+            && !self.filter.matches(name)
+            && self.earlier.iter().any(|filter| filter.matches(name))
+    }
+
+    /// Stops topics that the configuration does not include any more, as an operator would.
+    pub(super) fn stop_excluded(&mut self, context: &Context) -> Option<Effect> {
+        if !context.coordinates() {
+            return None;
+        }
+        let mut outside = context.records();
+        outside.retain(|name, topic| {
+            topic.desired != DesiredState::Stopped && !self.filter.matches(name)
+        });
+        let (excluded, left): (Vec<_>, Vec<_>) =
+            outside.into_keys().partition(|name| self.is_excluded(name));
+        let (states, mirror) = (context.states.clone(), Arc::clone(&context.mirror));
+        if !left.is_empty() && !self.logged {
+            self.logged = true;
+            let message = "mirror.topics does not select these topics, so truemirror copies no records of them. The copies stay as they \
+                           are, read-only: select the topics again to go on, or make them writable with truemirror stop";
+            match self.on_unselected {
+                OnUnselected::Keep => warn!(%mirror, topics = ?left, "{message}"),
+                OnUnselected::Stop => info!(%mirror, topics = ?left, "{message}"),
+            }
+        }
+        if excluded.is_empty() {
+            return None;
+        }
+        Some(Effect::run(async move {
+            let (name, topics) = (Arc::clone(&mirror), excluded.clone());
+            let stopped = states.change_topics(name, topics, TopicChange::Stop, None, false);
+            let Ok(stopped) = stopped.await else {
+                return Event::Written(false);
+            };
+            for (topic, stopped) in excluded.iter().zip(stopped) {
+                if stopped == Ok(true) {
+                    warn!(
+                        %mirror, %topic,
+                        "topic is excluded by the configuration: truemirror stops it for good, and the copy becomes writable. With \
+                         mirror.topics.on_unselected = \"keep\" only truemirror stop does that"
+                    );
+                }
+            }
+            Event::Written(true)
+        }))
+    }
+}

@@ -1,0 +1,82 @@
+//! Checks that the source is the cluster that the mirror began with, and records its id and the mirror's settings. Must not fail a topic.
+
+use std::sync::Arc;
+
+use tracing::{error, warn};
+
+use super::context::Context;
+use super::events::{Effect, Event};
+use crate::domain::topics::desired::another_source;
+
+/// The expected source of a mirror.
+#[derive(Debug)]
+pub(super) struct SourceId {
+    /// The cluster id in the configuration.
+    configured: Option<Arc<str>>,
+    fingerprint: i64,
+    /// Why the mirror is halted: the source is another cluster than before.
+    halted: Option<String>,
+    /// The log says already that the mirror's coordinator has other settings.
+    logged_settings: bool,
+}
+
+impl SourceId {
+    pub(super) fn new(configured: Option<Arc<str>>, fingerprint: i64) -> Self {
+        Self {
+            configured,
+            fingerprint,
+            halted: None,
+            logged_settings: false,
+        }
+    }
+
+    pub(super) fn is_halted(&self) -> bool {
+        self.halted.is_some()
+    }
+
+    /// Compares the source's cluster id with the recorded id. The first contact records it.
+    ///
+    /// # Errors
+    /// If another cluster responds at the source's address. The mirror halts until an operator confirms the new id in the configuration.
+    pub(super) fn check(
+        &mut self,
+        context: &Context,
+        found: &Arc<str>,
+    ) -> Result<Option<Effect>, String> {
+        let record = context
+            .states
+            .model()
+            .mirror(&context.mirror)
+            .unwrap_or_default();
+        let pinned = Some(&*record.source_cluster_id).filter(|id| !id.is_empty());
+        if let Some(reason) = another_source(found, self.configured.as_deref(), pinned) {
+            if self.halted.as_ref() != Some(&reason) {
+                error!(mirror = %context.mirror, %reason, "mirror halted");
+                self.halted = Some(reason.clone());
+            }
+            return Err(reason);
+        }
+        self.halted = None;
+        let coordinates = context.coordinates();
+        let other_settings = record.fingerprint != self.fingerprint;
+        let differs = !coordinates && other_settings && record.fingerprint != 0;
+        if differs && !self.logged_settings {
+            warn!(
+                mirror = %context.mirror,
+                "the process that coordinates the mirror has other settings for it. Its settings decide which topics are mirrored, \
+                 and how: give all processes the same [[mirror]] tables"
+            );
+        }
+        self.logged_settings = differs;
+        if !coordinates || (pinned == Some(&**found) && !other_settings) {
+            return Ok(None);
+        }
+        let (states, mirror) = (context.states.clone(), Arc::clone(&context.mirror));
+        let confirmed = self.configured.as_ref() == Some(found);
+        let (id, fingerprint) = (Arc::clone(found), self.fingerprint);
+        Ok(Some(Effect::run(async move {
+            let written = states.remember_mirror(mirror, id, confirmed, fingerprint);
+            Event::Written(written.await.is_ok())
+        })))
+    }
+}

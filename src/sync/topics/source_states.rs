@@ -1,0 +1,107 @@
+//! Reads the state topic of the source's own sidecars: they may mirror the same topics in the other direction. Must not write to it.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::sync::watch;
+use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
+
+use super::context::Context;
+use super::describe::count;
+use super::events::{Effect, Effects, Event};
+use crate::coordinator::{Earlier, ReadModel, read_elsewhere};
+use crate::domain::records::align::Shared;
+use crate::domain::state_topic::state::DesiredState;
+use crate::domain::types::TopicId;
+use crate::kafka::cluster::Metadata;
+
+/// How long to wait for the source's state topic. After that, topics are begun without it.
+const LOAD_TIMEOUT: Duration = Duration::from_secs(15);
+
+/// The source's read model, and since when it is read. `None` if the source has no state topic.
+#[derive(Debug, Default)]
+pub(super) struct SourceStates(Option<(ReadModel, Instant)>);
+
+impl SourceStates {
+    pub(super) fn is_read(&self) -> bool {
+        self.0.is_some()
+    }
+
+    /// True while topics must wait for the source's state topic.
+    pub(super) fn is_loading(&self) -> bool {
+        let read = self.0.as_ref();
+        read.is_some_and(|(model, since)| !model.is_loaded() && since.elapsed() <= LOAD_TIMEOUT)
+    }
+
+    /// Begins to read the state topic `name` when the source first lists it. True if the reading begins now.
+    pub(super) fn open(
+        &mut self,
+        context: &Context,
+        name: &Arc<str>,
+        source: &Metadata,
+        effects: &mut Effects,
+    ) -> bool {
+        let found = source.topics.get(name);
+        let Some(found) = found.filter(|found| found.error.is_none() && !self.is_read()) else {
+            return false;
+        };
+        let (model, reading) = read_elsewhere(
+            context.source.clone(),
+            Arc::clone(name),
+            count(found),
+            context.request_timeout,
+            // The reconciler ends the reading when it is dropped.
+            CancellationToken::new(),
+        );
+        effects.push(Effect::run(async move {
+            reading.await;
+            Event::SourceStatesClosed
+        }));
+        effects.push(next_change(model.watch()));
+        context.upstream.set(&model);
+        self.0 = Some((model, Instant::now()));
+        true
+    }
+
+    /// A mirror of the source's sidecars that copies this topic from our destination.
+    pub(super) fn reverse_mirror(&self, context: &Context, topic: &Arc<str>) -> Option<Arc<str>> {
+        let (model, _) = self.0.as_ref()?;
+        let ours = context.destination.cluster_id()?;
+        let mirrors = model.mirrors().into_iter();
+        mirrors
+            .filter(|(_, mirror)| mirror.source_cluster_id == ours)
+            .map(|(name, _)| name)
+            .find(|mirror| {
+                let theirs = model.topic(mirror, topic);
+                theirs.is_some_and(|theirs| theirs.desired != DesiredState::Stopped)
+            })
+    }
+
+    /// By partition: the newest round between the topics with these ids, as both state topics have it now.
+    pub(super) fn history(
+        &self,
+        context: &Context,
+        name: &Arc<str>,
+        (source, destination): (TopicId, TopicId),
+        partitions: i32,
+    ) -> Vec<Shared> {
+        let here = context.destination.cluster_id();
+        let earlier = Earlier {
+            mirror: &context.mirror,
+            here: context.states.model(),
+            there: self.0.as_ref().map(|(model, _)| model).zip(here.as_ref()),
+        };
+        earlier.shared(name, source, destination, partitions)
+    }
+}
+
+/// Waits for new records in the source's state topic.
+pub(super) fn next_change(mut changes: watch::Receiver<u64>) -> Effect {
+    Effect::run(async move {
+        match changes.changed().await {
+            Ok(()) => Event::SourceStatesChanged(changes),
+            Err(_) => Event::SourceStatesClosed,
+        }
+    })
+}

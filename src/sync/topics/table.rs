@@ -1,0 +1,145 @@
+//! All topics of a mirror: adds and removes them, and hands events to each. Must not change the state of a topic: `topic` does.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use tracing::info;
+
+use super::context::Context;
+use super::events::{Effect, Effects};
+use super::topic::Topic;
+use crate::domain::state_topic::values::{MirrorPartition, PartitionValue};
+
+/// The topics by name.
+#[derive(Debug, Default)]
+pub(super) struct TopicTable {
+    topics: BTreeMap<Arc<str>, Topic>,
+    /// The topics that the state topic lists were added.
+    seeded: bool,
+}
+
+impl TopicTable {
+    pub(super) fn get(&self, name: &str) -> Option<&Topic> {
+        self.topics.get(name)
+    }
+
+    pub(super) fn get_mut(&mut self, name: &str) -> Option<&mut Topic> {
+        self.topics.get_mut(name)
+    }
+
+    pub(super) fn get_or_insert(&mut self, name: &Arc<str>) -> &mut Topic {
+        let topic = self.topics.entry(Arc::clone(name));
+        topic.or_insert_with(|| Topic::new(name))
+    }
+
+    pub(super) fn iter(&self) -> impl Iterator<Item = (&Arc<str>, &Topic)> {
+        self.topics.iter()
+    }
+
+    pub(super) fn iter_mut(&mut self) -> impl Iterator<Item = (&Arc<str>, &mut Topic)> {
+        self.topics.iter_mut()
+    }
+
+    /// The names of the topics that fit.
+    pub(super) fn names(&self, fits: fn(&Topic) -> bool) -> impl Iterator<Item = Arc<str>> {
+        let fitting = self.iter().filter(move |(_, topic)| fits(topic));
+        fitting.map(|(name, _)| Arc::clone(name))
+    }
+
+    pub(super) fn is_seeded(&self) -> bool {
+        self.seeded
+    }
+
+    /// Adds the topics that the state topic lists, with their ids. They belong to the mirror even if the source does not respond. True if
+    /// a topic is new.
+    pub(super) fn seed(&mut self, context: &Context, is_ours: impl Fn(&Arc<str>) -> bool) -> bool {
+        let (before, records) = (self.topics.len(), context.records());
+        let all = !std::mem::replace(&mut self.seeded, true);
+        let states = match all {
+            true => context.states.model().partitions_of(&context.mirror),
+            false => BTreeMap::new(),
+        };
+        for (name, value) in records {
+            // A topic that the configuration does not include any more may be stopped later, and must then be restored.
+            let is_seeded = all || value.is_to_be_given_back() || value.stop_adds.is_some();
+            if is_seeded && is_ours(&name) && !self.topics.contains_key(&name) {
+                let topic = Topic::recorded(
+                    &name,
+                    &value,
+                    failed_partitions(&states, &context.mirror, &name),
+                );
+                self.topics.insert(name, topic);
+            }
+        }
+        self.topics.len() > before
+    }
+
+    /// Removes a topic that an operator has recovered. The next round checks it as if it were new.
+    pub(super) fn forget(&mut self, context: &Context, name: &Arc<str>) -> Effect {
+        info!(mirror = %context.mirror, topic = %name, "topic recovered: truemirror checks it again");
+        self.topics.remove(name);
+        Effect::Retry
+    }
+
+    /// The topics that failed for good and were then recovered by an operator.
+    pub(super) fn recovered(&mut self, context: &Context) -> Vec<Arc<str>> {
+        let all = self.iter_mut();
+        all.filter_map(|(name, topic)| topic.check_recovery(context).then(|| Arc::clone(name)))
+            .collect()
+    }
+
+    /// Hands each topic its record. True if the published topics change.
+    pub(super) fn follow_records(&mut self, context: &Context, effects: &mut Effects) -> bool {
+        let mut changed = false;
+        for (name, record) in context.records() {
+            if let Some(topic) = self.get_mut(&name) {
+                changed |= topic.follow_start(&record, effects);
+                changed |= topic.follow_recreation(context, &record, effects);
+            }
+        }
+        changed
+    }
+
+    /// Queues recreations unless the mirror `is_halted`, then holds, then restores. Only the mirror's coordinator may call this. `is_known`
+    /// says that every topic was listed once.
+    pub(super) fn queue_due(
+        &mut self,
+        context: &Context,
+        is_halted: bool,
+        is_known: bool,
+        effects: &mut Effects,
+    ) {
+        let states = context.states.model().partitions_of(&context.mirror);
+        for (name, topic) in self.iter_mut().filter(|_| !is_halted) {
+            topic.recreate_if_diverged(context, of_topic(&states, &context.mirror, name), effects);
+        }
+        for (name, topic) in self.iter_mut() {
+            topic.hold_if_adopted(context, of_topic(&states, &context.mirror, name), effects);
+        }
+        for (name, record) in context.records() {
+            if let Some(topic) = self.get_mut(&name) {
+                topic.restore_if_stopped(context, &record, is_known, effects);
+            }
+        }
+    }
+}
+
+type States = BTreeMap<MirrorPartition, PartitionValue>;
+
+/// The recorded states of a topic's partitions.
+fn of_topic<'s>(
+    states: &'s States,
+    mirror: &Arc<str>,
+    topic: &Arc<str>,
+) -> impl Iterator<Item = &'s PartitionValue> + use<'s> {
+    let key = |index| MirrorPartition::new(mirror, topic, index);
+    states.range(key(0)..=key(i32::MAX)).map(|(_, value)| value)
+}
+
+/// How many partitions a topic has, if all of them have failed for good; else 0.
+fn failed_partitions(states: &States, mirror: &Arc<str>, topic: &Arc<str>) -> i32 {
+    let counted = of_topic(states, mirror, topic).try_fold(0_i32, |count, value| {
+        value.has_failed_for_good().then(|| count.saturating_add(1))
+    });
+    counted.unwrap_or(0)
+}

@@ -1,0 +1,327 @@
+//! Changes a topic by the listings of both clusters, and chooses its next step. Must not send a request: steps are only queued.
+
+use std::sync::Arc;
+
+use tracing::debug;
+
+use super::Topic;
+use crate::domain::failover::additions::is_new;
+use crate::domain::records::align::Shared;
+use crate::domain::state_topic::state::{DesiredState, PartitionState};
+use crate::domain::state_topic::values::PartitionValue;
+use crate::domain::topics::desired::{
+    Step, TopicGate, TopicIdentity, belongs_to_its_owner, next_step, sight,
+};
+use crate::domain::types::TopicId;
+use crate::kafka::cluster::{Metadata, Side, TopicMetadata};
+use crate::sync::topics::context::Context;
+use crate::sync::topics::describe::{count, is_led};
+use crate::sync::topics::events::{Effect, Effects, Ready, Work};
+
+/// Whether the listed topics are the mirrored topics.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(in crate::sync::topics) enum Identity {
+    Same,
+    /// The topic has failed, or waits for a later round.
+    Other,
+    /// An operator has recovered the topic, and the destination has lost or replaced it.
+    Recovered,
+}
+
+impl Topic {
+    /// Takes the source's topic and the history of both logs. False if a step of the topic waits or runs.
+    pub(in crate::sync::topics) fn listed(
+        &mut self,
+        context: &Context,
+        found: &TopicMetadata,
+        shared: Vec<Shared>,
+        effects: &mut Effects,
+    ) -> bool {
+        if !self.ready {
+            self.entry.partitions = count(found);
+        }
+        // A command can record a topic without its id.
+        if self.entry.source_topic_id.is_zero() {
+            self.entry.source_topic_id = found.topic_id;
+        }
+        self.missed_at_source = 0;
+        if self.busy {
+            effects.extend(self.outdated.then_some(Effect::Retry));
+            return false;
+        }
+        self.entry.shared = shared;
+        self.outdated = context.prepared_for(&self.name) == DesiredState::Stopped;
+        true
+    }
+
+    /// Compares the ids of the source's topic and of the destination's topic with the known ids.
+    pub(in crate::sync::topics) fn identify(
+        &mut self,
+        context: &Context,
+        found: &TopicMetadata,
+        there: Option<&TopicMetadata>,
+        effects: &mut Effects,
+    ) -> Identity {
+        if context.is_recreating(&self.name) {
+            // No other step may create, widen or hold the topic. While the old topic exists, its partitions still have owners, which
+            // report that they stand still.
+            if let Some(there) = there.filter(|_| !self.ready) {
+                self.prepared(ready(there, count(found)), effects);
+            }
+            return Identity::Other;
+        }
+        let known = self.entry.source_topic_id;
+        if self.deleted && found.topic_id == known && !known.is_zero() {
+            // The source did not delete the topic: truemirror had no right to see it for a while.
+            self.deleted = false;
+            self.ready = false;
+            self.hold_wanted = false;
+            self.entry.gate = TopicGate::Unheld;
+        }
+        if self.failed_for_good() {
+            return Identity::Other;
+        }
+        if let TopicIdentity::Recreated { known, found } = sight(known, Some(found.topic_id), 0) {
+            if !self.is_untouched(context) {
+                self.fail_if_wanted(context, &recreated(Side::Source, known, found), true);
+                return Identity::Other;
+            }
+            self.entry.source_topic_id = found;
+        }
+        match self.ready {
+            true => self.identify_destination(context, there, effects),
+            false => Identity::Same,
+        }
+    }
+
+    fn identify_destination(
+        &mut self,
+        context: &Context,
+        there: Option<&TopicMetadata>,
+        effects: &mut Effects,
+    ) -> Identity {
+        let recorded = context
+            .record(&self.name)
+            .map(|record| record.destination_topic_id);
+        let found = there.map(|there| there.topic_id);
+        match sight(
+            self.entry.destination_topic_id,
+            found,
+            self.missed_at_destination,
+        ) {
+            TopicIdentity::Same => {
+                self.missed_at_destination = 0;
+                self.replaced_at_destination = false;
+                return Identity::Same;
+            }
+            TopicIdentity::Missed => {
+                self.missed_at_destination = 1;
+                effects.push(Effect::Retry);
+            }
+            // The mirror's coordinator may have recreated the topic, or a lagging broker shows an earlier one.
+            TopicIdentity::Recreated { .. } if !self.replaced_at_destination => {
+                self.replaced_at_destination = true;
+                effects.push(Effect::Retry);
+            }
+            // An operator may recover the topic before this process notices that it was deleted.
+            _ if self.states(context).any(|value| is_recovered(&value)) => {
+                return Identity::Recovered;
+            }
+            // The mirror's coordinator has recreated the topic, and this process has missed the mark.
+            TopicIdentity::Recreated { found, .. } if recorded == Some(found) => {
+                self.renewed(context, found, effects);
+            }
+            TopicIdentity::Deleted => {
+                let reason = "the destination topic was deleted while it was mirrored: truemirror recover mirrors it from \
+                              the beginning, and then it can be stopped, too";
+                self.fail(context, reason, true);
+            }
+            TopicIdentity::Recreated { known, found } => {
+                self.fail(context, &recreated(Side::Destination, known, found), true);
+            }
+        }
+        Identity::Other
+    }
+
+    /// True if nothing was compared or copied since the whole topic was stopped. A new source topic is accepted then, and both logs are
+    /// compared like any others. An operator's `start` can come before the first listing that shows the new topic.
+    fn is_untouched(&self, context: &Context) -> bool {
+        // The record of a stopped topic changes with the next hold, and nothing is copied before it.
+        let is_unheld = context.record(&self.name).is_some_and(|record| {
+            record.restored_configs.is_empty()
+                && (record.last_round_made || record.source_topic_id.is_zero())
+        });
+        is_unheld
+            || self.states(context).all(|value| match value.state {
+                PartitionState::LogTruncation => {
+                    value.previous_state == PartitionState::Stopped && value.adopted_below < 0
+                }
+                state => state == PartitionState::Stopped,
+            })
+    }
+
+    /// Refuses the topic if it belongs to others, or chooses its next step. `reverse_mirror` copies the topic in the other direction.
+    pub(in crate::sync::topics) fn reconcile(
+        &mut self,
+        context: &Arc<Context>,
+        partitions: i32,
+        there: Option<&TopicMetadata>,
+        reverse_mirror: Option<Arc<str>>,
+        effects: &mut Effects,
+    ) {
+        let name = &Arc::clone(&self.name);
+        let desired = context.prepared_for(name);
+        if desired == DesiredState::Stopped && self.ready {
+            self.follow_added(context);
+        }
+        // A stopped topic only has to be restored. No other mirror can forbid that, and the topic may be mirrored in the other direction
+        // already.
+        if self.ready
+            && context
+                .record(name)
+                .is_some_and(|r| r.is_to_be_given_back())
+        {
+            return;
+        }
+        // The way back of a stopped topic is no loop. A start lists the topic again before it compares the logs.
+        if let Some(mirror) = reverse_mirror.filter(|_| !(self.outdated && self.ready)) {
+            let reason = format!(
+                "mirror loop: mirror {mirror} of the source cluster mirrors this topic from this destination; stop it there first"
+            );
+            return self.put_off(context, &reason);
+        }
+        if let Some(mirror) = context.rival(name) {
+            return self.refuse_rival(context, &mirror, effects);
+        }
+        let (model, policy) = (context.states.model(), context.settings.on_divergence);
+        if let Some(there) = there
+            && let Some(other) = model.owned_since(&context.mirror, name, there.topic_id, policy)
+        {
+            return self.put_off(
+                context,
+                &belongs_to_its_owner(&context.mirror, name, &other),
+            );
+        }
+        // A paused or stopped topic is not widened or held.
+        if desired != DesiredState::Mirroring && self.ready {
+            return;
+        }
+        match (
+            next_step(partitions, there.map(count)),
+            there.filter(|there| is_led(there)),
+        ) {
+            (Step::Refuse { reason }, _) => self.put_off(context, &reason),
+            (Step::Nothing, led) if self.ready => {
+                // The mirror's coordinator or an operator may have added partitions.
+                if led.is_some() {
+                    self.entry.partitions = partitions;
+                }
+                if self.hold_wanted && !self.is_held() {
+                    self.queue(Work::Hold, effects);
+                }
+            }
+            (Step::Nothing, Some(there)) => self.prepared(ready(there, partitions), effects),
+            // The topic is stopped. If somebody has deleted it, it must not be created again.
+            (Step::Create | Step::Grow { .. }, led) if desired == DesiredState::Stopped => {
+                if let Some(there) = led {
+                    self.prepared(ready(there, count(there)), effects);
+                }
+            }
+            // The mirror's coordinator does this step. A later round sees the result.
+            (Step::Create | Step::Grow { .. }, _) if !context.coordinates() => {
+                effects.push(Effect::Retry)
+            }
+            (step, _) => self.queue(Work::Prepare(partitions, step), effects),
+        }
+    }
+
+    /// Takes the partitions that a stop has added if this process missed the wait. It may become their owner.
+    fn follow_added(&mut self, context: &Context) {
+        let partitions = &mut self.entry.partitions;
+        while let Some(value) = context.partition(&self.name, *partitions)
+            && !is_new(value.state)
+            && value.state != PartitionState::Stopped
+        {
+            *partitions = partitions.saturating_add(1);
+        }
+    }
+
+    /// Handles a listing of the source that lacks the topic.
+    pub(in crate::sync::topics) fn missed(&mut self, context: &Context, effects: &mut Effects) {
+        // A way back that recreates the source topic deletes it for a moment.
+        let is_stopped = context.desired(&self.name) == DesiredState::Stopped
+            && self.ready
+            && self.states(context).all(|value| {
+                matches!(
+                    value.state,
+                    PartitionState::Stopped | PartitionState::Unknown
+                )
+            });
+        let identity = sight(self.entry.source_topic_id, None, self.missed_at_source);
+        self.missed_at_source = self.missed_at_source.saturating_add(1);
+        if self.failed_for_good() || is_stopped {
+            return;
+        }
+        if identity == TopicIdentity::Deleted {
+            self.deleted = true;
+            self.fail_if_wanted(
+                context,
+                "the source topic was deleted; its copy is kept",
+                true,
+            );
+        } else {
+            debug!(mirror = %context.mirror, topic = %self.name, "topic missing in the source's listing");
+            effects.push(Effect::Retry);
+        }
+    }
+
+    /// Prepares the topic as the `destination` has it. With a listing of the `source`, does so only if the topic does not need the source.
+    pub(in crate::sync::topics) fn take_as_listed(
+        &mut self,
+        context: &Context,
+        source: Option<&Metadata>,
+        destination: &Metadata,
+        effects: &mut Effects,
+    ) {
+        if !self.ready
+            && !self.busy
+            && source.is_none_or(|source| self.needs_no_source(context, source))
+            && let Some(there) = destination.topics.get(&self.name)
+            && there.error.is_none()
+        {
+            self.prepared(ready(there, count(there)), effects);
+        }
+    }
+
+    /// Either the source has deleted or replaced its topic, and the topic will fail. Or the topic is stopped, and only has to be restored.
+    fn needs_no_source(&self, context: &Context, source: &Metadata) -> bool {
+        let entry = &self.entry;
+        let found = source.topics.get(&self.name).map(|found| found.topic_id);
+        let is_gone = !entry.source_topic_id.is_zero() && found != Some(entry.source_topic_id);
+        let is_as_seeded = entry.partitions == 0 && entry.gate == TopicGate::Unheld;
+        context.record(&self.name).is_some_and(|record| {
+            (is_gone && is_as_seeded && record.recreating.is_none()) || record.is_to_be_given_back()
+        })
+    }
+}
+
+fn ready(there: &TopicMetadata, partitions: i32) -> Ready {
+    Ready {
+        destination_topic_id: there.topic_id,
+        partitions,
+    }
+}
+
+/// True if an operator has recovered the partition, and it has not been mirrored since.
+fn is_recovered(value: &PartitionValue) -> bool {
+    value.state == PartitionState::LogTruncation
+        && value.previous_state == PartitionState::Failed
+        && value.retry_attempt == 0
+}
+
+fn recreated(side: Side, known: TopicId, found: TopicId) -> String {
+    format!(
+        "the topic was deleted and created again on the {side}: topic id changed from {known} to {found}; to copy the \
+         source's topic, first save the records of the destination topic, then delete it and run truemirror recover"
+    )
+}

@@ -1,0 +1,233 @@
+//! The state of one topic of a mirror. Only this folder changes it: `listing` after a round, `records` after a change of the state topic,
+//! `results` after a step. This file has the transitions that they share. Must not send a request: steps are only queued.
+
+mod listing;
+mod records;
+mod results;
+
+use std::sync::Arc;
+
+use tracing::{error, warn};
+
+pub(super) use self::listing::Identity;
+use super::context::Context;
+use super::events::{Effect, Effects, Event, Ready, Work};
+use crate::domain::state_topic::state::DesiredState;
+use crate::domain::state_topic::values::{PartitionValue, TopicValue};
+use crate::domain::status::with_command;
+use crate::domain::topics::desired::{TopicEntry, TopicGate, refused_for};
+use crate::domain::types::TopicId;
+
+/// A topic of the mirror.
+#[derive(Debug)]
+pub(super) struct Topic {
+    name: Arc<str>,
+    entry: TopicEntry,
+    /// Both clusters have the topic with the same partitions, or had it at the last listing.
+    ready: bool,
+    /// The data path has requested to hold its configs.
+    hold_wanted: bool,
+    /// A step of the topic waits or runs.
+    busy: bool,
+    /// The mirror begins with this topic: another mirror may want it at the same time.
+    new_claim: bool,
+    missed_at_source: u32,
+    missed_at_destination: u32,
+    /// The last listing of the destination had another topic of this name. A lagging broker may show an earlier one.
+    replaced_at_destination: bool,
+    /// The mirror's coordinator was recreating the topic at the last check.
+    recreating: bool,
+    /// The topic was stopped, and was not listed since its start.
+    outdated: bool,
+    /// The source's listings do not have it any more.
+    deleted: bool,
+    /// The state topic has shown a FAILED partition since the topic failed for good.
+    failure_recorded: bool,
+    /// State epoch of the record by which the topic was last restored. The same record must not restore it again.
+    restored_by: Option<i32>,
+    /// The last reason that was logged.
+    logged: Option<String>,
+}
+
+impl Topic {
+    pub(super) fn new(name: &Arc<str>) -> Self {
+        Self {
+            name: Arc::clone(name),
+            entry: TopicEntry {
+                partitions: 0,
+                source_topic_id: TopicId::default(),
+                destination_topic_id: TopicId::default(),
+                gate: TopicGate::Unheld,
+                shared: Vec::new(),
+                refused: None,
+                failed_at: Vec::new(),
+            },
+            ready: false,
+            hold_wanted: false,
+            busy: false,
+            new_claim: false,
+            missed_at_source: 0,
+            missed_at_destination: 0,
+            replaced_at_destination: false,
+            recreating: false,
+            outdated: false,
+            deleted: false,
+            failure_recorded: false,
+            restored_by: None,
+            logged: None,
+        }
+    }
+
+    /// A topic that the state topic lists. `failed` is its number of partitions if all of them have failed for good, else 0.
+    pub(super) fn recorded(name: &Arc<str>, record: &TopicValue, failed: i32) -> Self {
+        let mut topic = Self::new(name);
+        topic.entry.partitions = failed;
+        topic.entry.source_topic_id = record.source_topic_id;
+        topic.entry.destination_topic_id = record.destination_topic_id;
+        // A topic that failed for good is not begun anew, whatever topic has its name at the destination by now.
+        topic.ready = failed > 0 && !record.destination_topic_id.is_zero();
+        topic
+    }
+
+    pub(super) fn entry(&self) -> &TopicEntry {
+        &self.entry
+    }
+
+    pub(super) fn is_ready(&self) -> bool {
+        self.ready
+    }
+
+    pub(super) fn is_busy(&self) -> bool {
+        self.busy
+    }
+
+    pub(super) fn is_outdated(&self) -> bool {
+        self.outdated
+    }
+
+    pub(super) fn may_be_at_source(&self) -> bool {
+        self.missed_at_source < 2
+    }
+
+    pub(super) fn is_held(&self) -> bool {
+        matches!(self.entry.gate, TopicGate::Held(_))
+    }
+
+    fn failed_for_good(&self) -> bool {
+        matches!(self.entry.gate, TopicGate::Failed { permanent, .. } if permanent)
+    }
+
+    /// The states of the partitions, in order.
+    pub(super) fn states(&self, context: &Context) -> impl Iterator<Item = PartitionValue> {
+        (0..self.entry.partitions)
+            .map(|index| context.partition(&self.name, index).unwrap_or_default())
+    }
+
+    /// Queues a step. No other step of the topic may wait or run.
+    fn queue(&mut self, work: Work, effects: &mut Effects) {
+        self.busy = true;
+        effects.push(Effect::Queue(Arc::clone(&self.name), work));
+    }
+
+    /// Takes the destination topic, and holds it if the data path waits for that.
+    fn prepared(&mut self, ready: Ready, effects: &mut Effects) {
+        self.busy = false;
+        if self.failed_for_good() {
+            return;
+        }
+        self.entry.destination_topic_id = ready.destination_topic_id;
+        self.entry.partitions = ready.partitions;
+        if !self.ready {
+            self.ready = true;
+            self.entry.gate = TopicGate::Unheld;
+        }
+        self.logged = None;
+        if self.hold_wanted && !self.is_held() {
+            self.queue(Work::Hold, effects);
+        }
+    }
+
+    /// Takes a recreated destination topic. All of its records will be copies, so its configs are held at once.
+    fn renewed(&mut self, context: &Context, topic_id: TopicId, effects: &mut Effects) {
+        self.entry.destination_topic_id = topic_id;
+        self.entry.gate = TopicGate::Unheld;
+        self.entry.shared = Vec::new();
+        self.ready = true;
+        self.recreating = false;
+        self.replaced_at_destination = false;
+        self.missed_at_destination = 0;
+        self.logged = None;
+        self.hold_wanted = true;
+        if context.desired(&self.name) == DesiredState::Mirroring && !self.busy {
+            self.queue(Work::Hold, effects);
+        }
+    }
+
+    /// Refuses a topic that another mirror has. Also removes this mirror's record of the topic: by that record, this mirror would stop or
+    /// restore the topic of the other.
+    fn refuse_rival(&mut self, context: &Arc<Context>, mirror: &str, effects: &mut Effects) {
+        if context.record(&self.name).is_some() && context.coordinates() {
+            let (context, name) = (Arc::clone(context), Arc::clone(&self.name));
+            effects.push(Effect::run(async move {
+                Event::Written(context.remove_record(&name).await.is_ok())
+            }));
+        }
+        self.put_off(context, &refused_for(mirror));
+    }
+
+    /// Refuses the topic for now. When the reason is gone, the data path compares both logs anew and requests the hold again.
+    fn put_off(&mut self, context: &Context, reason: &str) {
+        self.ready = false;
+        self.hold_wanted = false;
+        self.fail_if_wanted(context, reason, false);
+    }
+
+    /// Fails the topic because the source is another cluster. The log has the reason already, once for all topics.
+    pub(super) fn halt(&mut self, context: &Context, reason: &str) {
+        self.logged = Some(reason.to_owned());
+        self.fail(context, reason, true);
+    }
+
+    fn fail(&mut self, context: &Context, reason: &str, permanent: bool) {
+        let reason = with_command(reason, &context.mirror, &self.name);
+        self.log_failure(context, &reason, permanent);
+        self.close(context, reason, permanent);
+    }
+
+    /// Like `fail`, but logs nothing for a topic that is to be stopped: it does not need its source any more, and may be mirrored in the
+    /// other direction already.
+    fn fail_if_wanted(&mut self, context: &Context, reason: &str, permanent: bool) {
+        let reason = with_command(reason, &context.mirror, &self.name);
+        if context.desired(&self.name) != DesiredState::Stopped {
+            self.log_failure(context, &reason, permanent);
+        }
+        self.close(context, reason, permanent);
+    }
+
+    fn close(&mut self, context: &Context, reason: String, permanent: bool) {
+        if permanent && !self.failed_for_good() {
+            self.entry.failed_at = self
+                .states(context)
+                .map(|value| value.state_epoch)
+                .collect();
+        }
+        self.entry.gate = TopicGate::Failed { reason, permanent };
+    }
+
+    /// True if the log does not have this reason yet. The caller logs it.
+    fn is_new_reason(&mut self, reason: &str) -> bool {
+        self.logged.replace(reason.to_owned()).as_deref() != Some(reason)
+    }
+
+    fn log_failure(&mut self, context: &Context, reason: &str, permanent: bool) {
+        if !self.is_new_reason(reason) {
+            return;
+        }
+        let (mirror, topic) = (&context.mirror, &self.name);
+        if permanent {
+            error!(%mirror, %topic, %reason, "topic is not mirrored any more");
+        } else {
+            warn!(%mirror, %topic, %reason, "topic cannot be mirrored now: truemirror retries");
+        }
+    }
+}

@@ -1,0 +1,170 @@
+//! Changes a topic by its records in the state topic: finds out that it was started, recovered, recreated, compared or stopped. Must not
+//! write a record.
+
+use super::Topic;
+use crate::domain::failback::recreate::{OnDivergence, Repair, divergence};
+use crate::domain::state_topic::state::{DesiredState, PartitionState};
+use crate::domain::state_topic::values::{PartitionValue, TopicValue};
+use crate::sync::topics::context::Context;
+use crate::sync::topics::events::{Effect, Effects, Work};
+use crate::sync::topics::reasons;
+
+impl Topic {
+    /// True if the topic failed for good, and an operator has recovered it since.
+    pub(in crate::sync::topics) fn check_recovery(&mut self, context: &Context) -> bool {
+        if !self.failed_for_good() {
+            return false;
+        }
+        let states: Vec<_> = self.states(context).collect();
+        if states
+            .iter()
+            .any(|value| value.state == PartitionState::Failed)
+        {
+            self.failure_recorded = true;
+            return false;
+        }
+        // A recovery counts only if the state topic had the failure before. If the operator is quick, this process sees both at once.
+        let mut states = (0..).zip(&states);
+        self.failure_recorded || states.any(|(index, value)| self.entry.is_recovered(index, value))
+    }
+
+    /// Marks a stopped topic as outdated, and lists both clusters again after its start. True if the topic got the mark.
+    pub(in crate::sync::topics) fn follow_start(
+        &mut self,
+        record: &TopicValue,
+        effects: &mut Effects,
+    ) -> bool {
+        if record.desired_of(PartitionState::Unknown) == DesiredState::Stopped {
+            return !std::mem::replace(&mut self.outdated, true);
+        }
+        if self.outdated && !self.failed_for_good() {
+            effects.push(Effect::Retry);
+        }
+        false
+    }
+
+    /// True if the mirror's coordinator has recreated the topic. Takes the new topic then.
+    pub(in crate::sync::topics) fn follow_recreation(
+        &mut self,
+        context: &Context,
+        record: &TopicValue,
+        effects: &mut Effects,
+    ) -> bool {
+        if record.recreating.is_some() {
+            self.recreating = true;
+            self.missed_at_destination = 0;
+        } else if self.recreating && !self.busy {
+            self.recreating = false;
+            if record.destination_topic_id != self.entry.destination_topic_id {
+                self.renewed(context, record.destination_topic_id, effects);
+                return true;
+            }
+        }
+        false
+    }
+
+    /// Queues a recreation if one has begun, or if a partition differs from its source.
+    pub(in crate::sync::topics) fn recreate_if_diverged<'s>(
+        &mut self,
+        context: &Context,
+        mut states: impl Iterator<Item = &'s PartitionValue>,
+        effects: &mut Effects,
+    ) {
+        let (name, id) = (&self.name, self.entry.destination_topic_id);
+        let is_due = |value: &PartitionValue| {
+            let is_wanted = || {
+                context.settings.on_divergence != OnDivergence::Fail
+                    && context.desired(name) == DesiredState::Mirroring
+            };
+            // The reason can have the remedy of an earlier policy, or the error of a repair that nobody wants any more.
+            let is_outdated = || {
+                let reason = reasons::reason(context, name, value, Repair::Unhindered);
+                value.error_message.as_deref() != Some(&reason)
+            };
+            !id.is_zero()
+                && divergence(value).is_some_and(|found| found.differs_in(id))
+                && (is_wanted() || is_outdated())
+        };
+        if !self.busy
+            && !self.failed_for_good()
+            && (context.is_recreating(name) || states.any(is_due))
+        {
+            self.queue(Work::Recreate, effects);
+        }
+    }
+
+    /// Holds the topic as soon as the owner of one of its partitions has compared both logs.
+    pub(in crate::sync::topics) fn hold_if_adopted<'s>(
+        &mut self,
+        context: &Context,
+        mut states: impl Iterator<Item = &'s PartitionValue>,
+        effects: &mut Effects,
+    ) {
+        // A stopped partition was compared with an earlier topic, and so may be a partition that waits for an operator. Both are compared
+        // anew first.
+        let is_adopted = |value: &PartitionValue| {
+            value.state != PartitionState::Stopped
+                && !value.has_failed_for_good()
+                && (value.adopted_below >= 0 || value.state == PartitionState::Mirroring)
+        };
+        if !self.hold_wanted && !self.is_held() && states.any(is_adopted) {
+            self.want_hold(context, false, effects);
+        }
+    }
+
+    /// Holds the configs now, or as soon as the topic is ready. Holds nothing if the mirror `is_deleted`.
+    pub(in crate::sync::topics) fn want_hold(
+        &mut self,
+        context: &Context,
+        is_deleted: bool,
+        effects: &mut Effects,
+    ) {
+        self.hold_wanted = true;
+        // The last records of a stop are copied until all partitions are STOPPED.
+        let is_stopping = || {
+            context
+                .record(&self.name)
+                .is_some_and(|record| record.is_to_be_given_back())
+                && !self.is_stopped(context)
+        };
+        let is_copied =
+            context.prepared_for(&self.name) == DesiredState::Mirroring || is_stopping();
+        let is_wanted = !is_deleted && is_copied && !context.is_recreating(&self.name);
+        if is_wanted && self.ready && !self.busy && !self.failed_for_good() {
+            self.queue(Work::Hold, effects);
+        }
+    }
+
+    /// Queues the restore of a topic whose partitions are all STOPPED. `is_known` says that every topic was listed once.
+    pub(in crate::sync::topics) fn restore_if_stopped(
+        &mut self,
+        context: &Context,
+        record: &TopicValue,
+        is_known: bool,
+        effects: &mut Effects,
+    ) {
+        if !record.is_to_be_given_back()
+            || self.busy
+            || self.restored_by == Some(record.state_epoch)
+        {
+            return;
+        }
+        let is_stopped = if self.ready {
+            self.is_stopped(context)
+        } else {
+            // The mirror has only recorded that it will create the topic.
+            is_known
+                && record.destination_topic_id.is_zero()
+                && context.partition(&self.name, 0).is_none()
+        };
+        if is_stopped {
+            self.restored_by = Some(record.state_epoch);
+            self.queue(Work::Restore, effects);
+        }
+    }
+
+    fn is_stopped(&self, context: &Context) -> bool {
+        self.states(context)
+            .all(|value| value.state == PartitionState::Stopped)
+    }
+}

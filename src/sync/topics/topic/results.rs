@@ -1,0 +1,133 @@
+//! Changes a topic when one of its steps starts or ends. Must not run a step.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::sleep;
+use tracing::{debug, info, warn};
+
+use super::Topic;
+use crate::domain::topics::desired::{Hold, RefusedPartitions, TopicGate};
+use crate::sync::topics::context::Context;
+use crate::sync::topics::events::{Effect, Effects, Event, StepResult, Work};
+use crate::sync::topics::step_error::StepError;
+
+/// Two mirrors can begin with the same topic at the same time. They write to different partitions of the state topic, so each waits this
+/// long for the record of the other.
+const CLAIM_PAUSE: Duration = Duration::from_secs(1);
+
+impl Topic {
+    /// Marks the topic as new if this step can write its first record: another mirror may begin with it at the same time.
+    pub(in crate::sync::topics) fn step_started(&mut self, context: &Context, work: &Work) {
+        let claims = matches!(work, Work::Prepare(..) | Work::Hold);
+        self.new_claim |= claims && context.record(&self.name).is_none();
+    }
+
+    /// Takes the result of a step. The reconciler itself retries a restore or a recreation.
+    pub(in crate::sync::topics) fn step_ended(
+        &mut self,
+        context: &Arc<Context>,
+        result: StepResult,
+        effects: &mut Effects,
+    ) {
+        self.busy = false;
+        match result {
+            StepResult::Prepared(..) | StepResult::Held(_) if self.failed_for_good() => {}
+            StepResult::Prepared(_, Ok(ready)) => self.prepared(ready, effects),
+            // The topic cannot grow: mirror on with the partitions that it has.
+            StepResult::Prepared(partitions, Err(StepError::Refused(reason))) if self.ready => {
+                effects.push(Effect::Retry);
+                self.log_failure(context, &reason, false);
+                let partitions = self.entry.partitions..partitions;
+                self.entry.refused = Some(RefusedPartitions { partitions, reason });
+            }
+            StepResult::Held(Ok(hold)) => self.held(context, hold, effects),
+            // The topic was held before: mirror on with the configs that are in force.
+            StepResult::Held(Err(StepError::Refused(reason))) if self.is_held() => {
+                self.log_failure(context, &reason, false);
+            }
+            StepResult::Prepared(_, Err(error)) | StepResult::Held(Err(error)) => {
+                effects.push(Effect::Retry);
+                self.step_failed(context, error);
+            }
+            StepResult::Restored(result) => self.restored(context, result),
+            StepResult::Recreated(Ok(None)) => {}
+            StepResult::Recreated(Ok(Some(ready))) => {
+                self.entry.partitions = ready.partitions;
+                self.renewed(context, ready.destination_topic_id, effects);
+            }
+            // The reasons of the partitions have the error.
+            StepResult::Recreated(Err(StepError::Refused(reason))) => {
+                self.log_failure(context, &reason, false);
+            }
+            StepResult::Recreated(Err(error)) => self.step_failed(context, error),
+        }
+    }
+
+    fn step_failed(&mut self, context: &Context, error: StepError) {
+        match error {
+            StepError::Refused(reason) => self.fail(context, &reason, false),
+            // The contact of the cluster reports that it is unreachable, once for all topics.
+            StepError::Unreached(reason) => {
+                debug!(mirror = %context.mirror, topic = %self.name, %reason, "topic waits");
+            }
+            StepError::Waiting(reason) => {
+                if self.is_new_reason(&reason) {
+                    info!(mirror = %context.mirror, topic = %self.name, %reason, "topic waits");
+                }
+            }
+        }
+    }
+
+    fn held(&mut self, context: &Arc<Context>, hold: Hold, effects: &mut Effects) {
+        if context.record(&self.name).is_none() {
+            // The record was written, but this process has not read it yet.
+            self.queue(Work::Hold, effects);
+        } else if self.new_claim && context.states.model().mirrors().len() > 1 {
+            self.busy = true;
+            let name = Arc::clone(&self.name);
+            effects.push(Effect::run(async move {
+                sleep(CLAIM_PAUSE).await;
+                Event::Claimed(name, hold)
+            }));
+        } else {
+            self.claimed(context, hold, effects);
+        }
+    }
+
+    /// Opens a held topic to the data path, unless another mirror has it: only one mirror may.
+    pub(in crate::sync::topics) fn claimed(
+        &mut self,
+        context: &Arc<Context>,
+        hold: Hold,
+        effects: &mut Effects,
+    ) {
+        self.busy = false;
+        if self.failed_for_good() {
+            return;
+        }
+        self.new_claim = false;
+        if let Some(mirror) = context.rival(&self.name) {
+            self.refuse_rival(context, &mirror, effects);
+        } else {
+            self.entry.gate = TopicGate::Held(hold);
+            self.logged = None;
+        }
+    }
+
+    fn restored(&mut self, context: &Context, result: Result<(), StepError>) {
+        self.hold_wanted = false;
+        self.entry.gate = TopicGate::Unheld;
+        let Err(error) = result else { return };
+        self.restored_by = None;
+        let StepError::Refused(reason) = error else {
+            return self.step_failed(context, error);
+        };
+        if self.is_new_reason(&reason) {
+            warn!(
+                mirror = %context.mirror, topic = %self.name, %reason,
+                "cannot restore the configs or the write access of a stopped topic: truemirror retries"
+            );
+        }
+    }
+}
