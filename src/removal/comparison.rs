@@ -44,7 +44,7 @@ impl Subject<'_> {
         let key = MirrorPartition::new(&settings.mirror, self.name, index);
         let state = self.state(index).cloned().unwrap_or_default();
         let (policy, timeout) = (settings.on_divergence, settings.request_timeout);
-        let of = |words: &dyn std::fmt::Display| format!("partition {index}: {words}");
+        let of = |message: &dyn std::fmt::Display| format!("partition {index}: {message}");
         match self
             .both()
             .foresee(&key, &state, self.shared, policy, timeout)
@@ -54,7 +54,7 @@ impl Subject<'_> {
                 Some(end) => Verdict::BehindStop(of(&behind_stop(end))),
                 None => Verdict::Same,
             },
-            Alignment::Unavailable(words) => Verdict::Unknown(of(&words)),
+            Alignment::Unavailable(message) => Verdict::Unknown(of(&message)),
             Alignment::Stop(failure) => match failure.diverged_at() {
                 Some(_) => Verdict::Differs(of(&failure)),
                 None => Verdict::Fails(of(&failure)),

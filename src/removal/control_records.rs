@@ -26,8 +26,8 @@ pub(super) async fn may_write_control_records(subject: &Subject<'_>) -> Result<b
     }) {
         return Ok(true);
     }
-    // Brokers list rights only to users with Describe, and differ in the right that they ask for. They check it before they look for the
-    // partition, so a marker for a partition that cannot exist gets the answer.
+    // Brokers list rights only to users with Describe, and differ in the right that they require. They check it before they look for the
+    // partition, so a marker for a partition that cannot exist gets the response.
     let marker = WritableTxnMarker {
         producer_id: ProducerId(0),
         producer_epoch: ProducerEpoch(0),

@@ -1,5 +1,5 @@
 //! Finds out whether a destination topic differs from its source, which records `on_divergence` removes then, and whether every later step
-//! is allowed. `plan`, `check`, dry runs and the mirror's coordinator all ask here, so they agree. Must not change a cluster.
+//! is allowed. `plan`, `check`, dry runs and the mirror's coordinator all use this module, so they agree. Must not change a cluster.
 
 mod amount;
 mod comparison;
@@ -22,7 +22,7 @@ use crate::verify::Surplus;
 /// The next thing that happens to a topic whose desired state is MIRRORING.
 #[derive(Clone, Debug)]
 pub(crate) enum Preview {
-    /// The copy goes on. The words can have a warning.
+    /// The copy goes on. The message can have a warning.
     Continues(String),
     /// A partition becomes FAILED with this reason, and no record is removed.
     Fails(String),
@@ -54,13 +54,13 @@ impl Subject<'_> {
         let resting = self.common_partitions().filter(|index| !is_copied(index));
         let reason = match self.compare(resting.collect()).await {
             Verdict::Same => {
-                let words = "the source has all records of the destination";
-                return Ok(Preview::Continues(words.to_owned()));
+                let message = "the source has all records of the destination";
+                return Ok(Preview::Continues(message.to_owned()));
             }
-            Verdict::BehindStop(words) => return Ok(Preview::Continues(words)),
-            Verdict::Unknown(words) => return Err(Unknown(words)),
-            Verdict::Fails(words) => return Ok(Preview::Fails(words)),
-            Verdict::Differs(words) => words,
+            Verdict::BehindStop(message) => return Ok(Preview::Continues(message)),
+            Verdict::Unknown(message) => return Err(Unknown(message)),
+            Verdict::Fails(message) => return Ok(Preview::Fails(message)),
+            Verdict::Differs(message) => message,
         };
         let (cuts, own, mut obstacles) = match self.settings.on_divergence {
             OnDivergence::Fail => {
@@ -76,9 +76,9 @@ impl Subject<'_> {
             OnDivergence::Truncate => {
                 let cuts = self.surpluses(self.common_partitions().collect()).await?;
                 if cuts.is_empty() {
-                    let words =
+                    let message =
                         format!("{reason}; no partition has an end that truemirror could remove");
-                    return Ok(Preview::Fails(words));
+                    return Ok(Preview::Fails(message));
                 }
                 let mut obstacles = self.obstacles(Extent::Ends(&cuts)).await?;
                 obstacles.extend(self.takeover_obstacle(takeover, &cuts).await);
@@ -101,7 +101,7 @@ impl Subject<'_> {
         }))
     }
 
-    /// Why truemirror could not make these cuts. Leaves out troubles that may pass: the cut follows then.
+    /// Why truemirror could not make these cuts. Leaves out retriable errors: the cut follows then.
     async fn takeover_obstacle(
         &self,
         takeover: Option<&Takeover>,
@@ -112,11 +112,11 @@ impl Subject<'_> {
             refused @ Err(Trouble::Refused(_)) => refused.map(drop),
             Ok(_) | Err(Trouble::Passing(_)) => takeover.check().await,
         };
-        let Err(Trouble::Refused(words)) = checked else {
+        let Err(Trouble::Refused(message)) = checked else {
             return None;
         };
         Some(Obstacle::Lasting(with_command(
-            &words,
+            &message,
             &self.settings.mirror,
             self.name,
         )))

@@ -1,4 +1,4 @@
-//! Why truemirror may not delete or cut a log now, in words for operators. Must not ask a cluster.
+//! Why truemirror may not delete or cut a log now, as a message for operators. Must not send a request.
 
 use super::subject::Unknown;
 use crate::domain::error_chain::chain;
@@ -35,7 +35,7 @@ impl Obstacle {
     /// The obstacle with its remedy. `grant` makes the command for a side, operations, and the arguments that name the resource.
     pub(crate) fn in_words(&self, grant: impl Fn(Side, &[&str], &[&str]) -> String) -> String {
         match self {
-            Self::Refused(words) | Self::Lasting(words) => words.clone(),
+            Self::Refused(message) | Self::Lasting(message) => message.clone(),
             Self::Right {
                 side,
                 operations,

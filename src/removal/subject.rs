@@ -18,8 +18,8 @@ use crate::kafka::reader::{ReadOptions, VisibleReader};
 use crate::rescue::RescueParts;
 use crate::verify::{BothTopics, Ends, VerifyOptions, read_ends};
 
-/// How long a partition may be without a leader that answers.
-const PATIENCE: Duration = Duration::from_secs(5);
+/// How long a partition may be without a leader that responds.
+const TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A fact could not be read now.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -77,10 +77,7 @@ pub(crate) struct Subject<'a> {
 
 impl<'a> Subject<'a> {
     pub(super) fn partition(&self, partition: i32) -> TopicPartition {
-        TopicPartition {
-            topic: Arc::clone(self.name),
-            partition,
-        }
+        TopicPartition::new(self.name, partition)
     }
 
     pub(super) fn side(&self, side: Side) -> (&'a Cluster, &'a TopicMetadata) {
@@ -152,13 +149,13 @@ impl<'a> Subject<'a> {
         }
     }
 
-    /// Asks the leaders of one side for the ends of all partitions.
+    /// Requests the ends of all partitions from the leaders of one side.
     pub(crate) async fn ends(&self, side: Side) -> Result<BTreeMap<i32, Ends>, Unknown> {
         let (cluster, topic) = self.side(side);
         let partitions = topic.partitions.keys().map(|index| self.partition(*index));
         let partitions: Vec<_> = partitions.collect();
         let options = VerifyOptions {
-            patience: PATIENCE,
+            patience: TIMEOUT,
             ..self.options()
         };
         let mut found = read_ends(cluster, &partitions, &options).await;

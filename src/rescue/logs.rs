@@ -46,15 +46,15 @@ impl RescueParts {
         partition: &TopicPartition,
         kind: OffsetKind,
     ) -> Result<i64, RescueError> {
-        let asked = async {
+        let requested = async {
             let (leader, epoch) = cluster.leader(partition)?;
             let connection = cluster.broker(leader, Lane::Compare).await.ok()?;
             let parts = [(partition.clone(), epoch)];
-            let answer = list_offsets(&connection, kind, &parts, self.request_timeout).await;
-            let (_, listed) = answer.ok()?.into_iter().next()?;
+            let response = list_offsets(&connection, kind, &parts, self.request_timeout).await;
+            let (_, listed) = response.ok()?.into_iter().next()?;
             Some(listed.ok()?.offset)
         };
-        asked.await.ok_or_else(|| {
+        requested.await.ok_or_else(|| {
             cluster.request_refresh();
             RescueError::Ends {
                 partition: partition.clone(),

@@ -119,7 +119,7 @@ pub struct RescueParts {
     pub rescue_topic: Arc<str>,
     /// The number of replicas of the rescue topic; -1 for the broker's default.
     pub replication_factor: i16,
-    /// The time limit of each answer.
+    /// The time limit of each response.
     pub request_timeout: Duration,
     /// The wall clock, in milliseconds since 1970.
     pub wall_clock_ms: fn() -> i64,
@@ -169,7 +169,7 @@ impl Rescue {
         let mut records = 0_u64;
         for _ in 0..PASSES {
             let pass = stream::iter(0..self.parts.partitions).map(async |index| {
-                let partition = self.partition(index);
+                let partition = TopicPartition::new(&self.parts.topic, index);
                 let ends = self.parts.ends(&partition).await?;
                 let from = done.get(&index).or_else(|| differs_at.get(&index));
                 let from = from.copied().unwrap_or(ends.destination_start);
@@ -207,16 +207,9 @@ impl Rescue {
     /// # Errors
     /// See [`RescueError`]. The next call continues.
     pub async fn save_partition(&self, index: i32, from: i64) -> Result<u64, RescueError> {
-        let partition = self.partition(index);
+        let partition = TopicPartition::new(&self.parts.topic, index);
         let ends = self.parts.ends(&partition).await?;
         self.save(&partition, &ends, from).await
-    }
-
-    fn partition(&self, index: i32) -> TopicPartition {
-        TopicPartition {
-            topic: Arc::clone(&self.parts.topic),
-            partition: index,
-        }
     }
 
     async fn save(

@@ -20,7 +20,7 @@ const CONFIGS: [(&str, &str); 4] = [
 /// Every record fits that a broker takes at all (`socket.request.max.bytes`).
 const LARGEST_BATCH: i64 = 100 << 20;
 
-/// Creates the rescue topic `name` for `topic`, or only asks whether the destination would. If a policy limits `max.message.bytes`, tries
+/// Creates the rescue topic `name` for `topic`, or only validates it. If a policy limits `max.message.bytes`, tries
 /// lower values, down to that of `topic` and then the broker's default.
 pub(crate) async fn create_rescue_topic(
     connection: &Connection,

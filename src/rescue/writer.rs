@@ -6,7 +6,7 @@ use bytes::Bytes;
 use tokio::time::timeout;
 
 use super::{RescueError, RescueParts};
-use crate::domain::append::{AppendConfig, Comparison, producer_id};
+use crate::domain::append::{AppendConfig, AppendFailure, Comparison, producer_id};
 use crate::domain::topics::rescue::{OFFSET_HEADER, PARTITION_HEADER, TIMESTAMP_HEADER};
 use crate::domain::types::{TopicId, TopicPartition};
 use crate::kafka::append::{Appended, LogAppender, Standing};
@@ -17,8 +17,8 @@ use crate::wire::records::{Header, Record};
 /// The owner name in producer ids of rescue partitions.
 const OWNER: &str = "\u{0}rescue";
 
-/// The time limit for one batch, with elections and lost answers.
-const PATIENCE: Duration = Duration::from_secs(60);
+/// The time limit for one batch, with elections and lost responses.
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// One partition of a rescue topic.
 #[derive(Debug)]
@@ -63,7 +63,7 @@ impl Writer {
 
     /// The old offset of the last record that was saved before.
     pub(super) async fn last_offset(&mut self) -> Result<Option<i64>, RescueError> {
-        let settled = timeout(PATIENCE, self.settle()).await;
+        let settled = timeout(TIMEOUT, self.settle()).await;
         settled.map_err(|_| self.late())??;
         Ok(self.last.as_ref().and_then(old_offset))
     }
@@ -86,14 +86,19 @@ impl Writer {
 
     /// Appends the records that the partition does not have yet. Returns when all in-sync replicas have them.
     pub(super) async fn write(&mut self, records: Vec<Record>) -> Result<(), RescueError> {
-        let written = timeout(PATIENCE, self.try_to_write(records)).await;
+        let written = timeout(TIMEOUT, self.try_to_write(records)).await;
         written.map_err(|_| self.late())?
+    }
+
+    fn refused(&self, source: AppendFailure) -> RescueError {
+        let partition = self.partition.clone();
+        RescueError::Append { partition, source }
     }
 
     fn late(&self) -> RescueError {
         RescueError::Late {
             partition: self.partition.clone(),
-            after: PATIENCE,
+            after: TIMEOUT,
         }
     }
 
@@ -116,12 +121,7 @@ impl Writer {
                 }
                 // The next round reads what the partition has.
                 Appended::Doubt => {}
-                Appended::Failed(source) => {
-                    return Err(RescueError::Append {
-                        partition: self.partition.clone(),
-                        source,
-                    });
-                }
+                Appended::Failed(source) => return Err(self.refused(source)),
                 Appended::Impossible(source) => {
                     return Err(RescueError::Encode {
                         partition: self.partition.clone(),
@@ -142,12 +142,7 @@ impl Writer {
                 }
                 Standing::Ready { cursor } if cursor == self.saved.0 => return Ok(()),
                 Standing::Ready { cursor } => self.read_last(cursor).await?,
-                Standing::Failed(source) => {
-                    return Err(RescueError::Append {
-                        partition: self.partition.clone(),
-                        source,
-                    });
-                }
+                Standing::Failed(source) => return Err(self.refused(source)),
             }
         }
     }
@@ -203,7 +198,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_saved_record_says_where_it_was() {
+    fn a_saved_record_has_its_old_position_in_headers() {
         let own = Header {
             key: Bytes::from_static(OFFSET_HEADER.as_bytes()),
             value: Some(Bytes::from_static(b"7")),

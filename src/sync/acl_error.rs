@@ -1,4 +1,4 @@
-//! Errors of requests about ACLs, with the command that grants a missing right. Must not ask a cluster.
+//! Errors of requests about ACLs, with the command that grants a missing right. Must not send a request.
 
 use crate::coordinator::Unavailable;
 use crate::domain::error_chain::chain;
@@ -29,16 +29,17 @@ impl From<Unavailable> for AclError {
     }
 }
 
-/// Makes an error of a cluster's answer. If a right is missing, the text names the command that grants `operation` on the cluster.
+/// Makes an error of a cluster's response. If a right is missing, the text names the command that grants `operation` on the cluster.
 pub(super) fn acl_error(side: Side, error: &AdminError, operation: &str) -> AclError {
-    let words = chain(error).to_string();
+    let message = chain(error).to_string();
     AclError::Round(match error.code() {
-        None if matches!(error, AdminError::Request(_)) => RoundError::Unreached(words),
+        None if matches!(error, AdminError::Request(_)) => RoundError::Unreached(message),
         Some(ErrorCode::SECURITY_DISABLED) => return AclError::NoAuthorizer(side),
-        Some(ErrorCode::CLUSTER_AUTHORIZATION_FAILED) => {
-            RoundError::Failed(format!("{words}; {}", grant(side, operation, "--cluster")))
-        }
-        _ => RoundError::Failed(format!("{words} (at the {side})")),
+        Some(ErrorCode::CLUSTER_AUTHORIZATION_FAILED) => RoundError::Failed(format!(
+            "{message}; {}",
+            grant(side, operation, "--cluster")
+        )),
+        _ => RoundError::Failed(format!("{message} (at the {side})")),
     })
 }
 
@@ -85,14 +86,14 @@ mod tests {
     }
 
     #[test]
-    fn a_missing_right_is_said_with_the_command_that_grants_it() {
+    fn an_authorization_error_names_the_command_that_grants_the_right() {
         let error = refused(ErrorCode::CLUSTER_AUTHORIZATION_FAILED);
-        let said = |side, operation| match acl_error(side, &error, operation) {
-            AclError::Round(RoundError::Failed(words)) => words,
+        let logged = |side, operation| match acl_error(side, &error, operation) {
+            AclError::Round(RoundError::Failed(message)) => message,
             other => panic!("{other:?}"),
         };
         assert_eq!(
-            said(Side::Source, "Describe"),
+            logged(Side::Source, "Describe"),
             "DescribeAcls of ACLs was refused: CLUSTER_AUTHORIZATION_FAILED (31); grant it at the source: kafka-acls.sh --add \
              --allow-principal User:<truemirror's> --operation Describe --cluster"
         );

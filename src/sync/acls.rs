@@ -44,9 +44,9 @@ pub async fn run(context: MirrorContext, filter: AclFilter) {
     rounds(&context, JobName::Acls, schedule, job).await;
 }
 
-/// What one round has done.
+/// The results of one round.
 #[derive(Debug, Default)]
-struct Tally {
+struct RoundStats {
     copied: u64,
     removed: u64,
     refused: u64,
@@ -54,7 +54,7 @@ struct Tally {
     first: Option<String>,
 }
 
-impl Tally {
+impl RoundStats {
     fn refused(&mut self, what: &str, rule: &AclRule, refusal: &Refusal) {
         self.refused += 1;
         let remedy = remedy(refusal);
@@ -136,14 +136,14 @@ impl Job {
         if !(changes.create.is_empty() && changes.remove.is_empty()) {
             may_alter(&to, limit).await?;
         }
-        let mut tally = Tally::default();
-        let outcome = self.apply(&to, changes, &mut tally).await;
-        let (copied, removed, refused) = (tally.copied, tally.removed, tally.refused);
+        let mut stats = RoundStats::default();
+        let outcome = self.apply(&to, changes, &mut stats).await;
+        let (copied, removed, refused) = (stats.copied, stats.removed, stats.refused);
         if copied + removed > 0 {
             info!(mirror = %self.context.mirror, copied, removed, refused, "ACLs copied to the destination");
         }
         outcome?;
-        match tally.first {
+        match stats.first {
             None => Ok(()),
             Some(first) => Err(AclError::Round(RoundError::Failed(format!(
                 "the destination refused {refused} changes of ACLs, the first: {first}"
@@ -155,7 +155,7 @@ impl Job {
         &self,
         to: &Connection,
         changes: AclChanges,
-        tally: &mut Tally,
+        stats: &mut RoundStats,
     ) -> Result<(), AclError> {
         let create: Vec<AclRule> = changes.create.into_iter().collect();
         for rules in create.chunks(ACLS_AT_ONCE) {
@@ -163,11 +163,11 @@ impl Job {
             if !self.own(new.cloned().collect()).await? {
                 return Ok(());
             }
-            self.create(to, rules, tally).await?;
+            self.create(to, rules, stats).await?;
         }
         let remove: Vec<AclRule> = changes.remove.into_iter().collect();
         for rules in remove.chunks(ACLS_AT_ONCE) {
-            self.remove(to, rules, tally).await?;
+            self.remove(to, rules, stats).await?;
         }
         self.forget(changes.forget.into_iter().collect()).await
     }
@@ -195,13 +195,13 @@ impl Job {
         &self,
         to: &Connection,
         rules: &[AclRule],
-        tally: &mut Tally,
+        stats: &mut RoundStats,
     ) -> Result<(), AclError> {
-        let answers = create_acls(to, rules, self.context.request_timeout).await;
-        let answers = answers.map_err(|error| at_destination(&error))?;
+        let responses = create_acls(to, rules, self.context.request_timeout).await;
+        let responses = responses.map_err(|error| at_destination(&error))?;
         let (mut copied, mut not_there) = (0, Vec::new());
-        for (rule, answer) in rules.iter().zip(answers) {
-            match answer {
+        for (rule, response) in rules.iter().zip(responses) {
+            match response {
                 Ok(()) => {
                     debug!(mirror = %self.context.mirror, %rule, "ACL created");
                     copied += 1;
@@ -211,7 +211,7 @@ impl Job {
                     if is_certain(&refusal) {
                         not_there.push(rule.clone());
                     }
-                    tally.refused("create", rule, &refusal);
+                    stats.refused("create", rule, &refusal);
                 }
             }
         }
@@ -219,7 +219,7 @@ impl Job {
         metric
             .with_label_values(&[&self.context.mirror])
             .inc_by(copied);
-        tally.copied += copied;
+        stats.copied += copied;
         self.forget(not_there).await
     }
 
@@ -227,26 +227,26 @@ impl Job {
         &self,
         to: &Connection,
         rules: &[AclRule],
-        tally: &mut Tally,
+        stats: &mut RoundStats,
     ) -> Result<(), AclError> {
-        let answers = delete_acls(to, rules, self.context.request_timeout).await;
-        let answers = answers.map_err(|error| at_destination(&error))?;
+        let responses = delete_acls(to, rules, self.context.request_timeout).await;
+        let responses = responses.map_err(|error| at_destination(&error))?;
         let (mut removed, mut gone) = (0, Vec::new());
-        for (rule, answer) in rules.iter().zip(answers) {
-            match answer {
+        for (rule, response) in rules.iter().zip(responses) {
+            match response {
                 Ok(()) => {
                     debug!(mirror = %self.context.mirror, %rule, "ACL removed");
                     removed += 1;
                     gone.push(rule.clone());
                 }
-                Err(refusal) => tally.refused("remove", rule, &refusal),
+                Err(refusal) => stats.refused("remove", rule, &refusal),
             }
         }
         let metric = &self.context.metrics.acls_removed;
         metric
             .with_label_values(&[&self.context.mirror])
             .inc_by(removed);
-        tally.removed += removed;
+        stats.removed += removed;
         self.forget(gone).await
     }
 }
@@ -258,11 +258,11 @@ async fn may_alter(to: &Connection, limit: Duration) -> Result<(), AclError> {
     let operations = cluster.cluster_authorized_operations;
     let is_known = operations != i32::MIN;
     if is_known && (operations >> Operation::Alter.number()) & 1 == 0 {
-        let words = format!(
+        let message = format!(
             "ACLs may not be changed; {}",
             grant(Side::Destination, "Alter", "--cluster")
         );
-        return Err(AclError::Round(RoundError::Failed(words)));
+        return Err(AclError::Round(RoundError::Failed(message)));
     }
     Ok(())
 }
@@ -274,8 +274,8 @@ mod tests {
     use crate::wire::error_code::ErrorCode;
 
     #[test]
-    fn refused_changes_are_counted_and_the_first_is_said() {
-        let mut tally = Tally::default();
+    fn refused_changes_are_counted_and_the_first_is_reported() {
+        let mut stats = RoundStats::default();
         for code in [
             ErrorCode::CLUSTER_AUTHORIZATION_FAILED,
             ErrorCode::INVALID_REQUEST,
@@ -284,15 +284,15 @@ mod tests {
                 code,
                 message: None,
             };
-            tally.refused("create", &rule("t"), &refusal);
+            stats.refused("create", &rule("t"), &refusal);
             assert!(is_certain(&refusal));
         }
-        let first = tally.first.unwrap();
+        let first = stats.first.unwrap();
         assert!(
             first.starts_with("cannot create ALLOW READ on TOPIC t"),
             "{first}"
         );
         assert!(first.ends_with("--operation Alter --cluster"), "{first}");
-        assert_eq!(tally.refused, 2);
+        assert_eq!(stats.refused, 2);
     }
 }

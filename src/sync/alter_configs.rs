@@ -30,14 +30,14 @@ pub(super) async fn alter(
 ) -> Result<Altered, RequestError> {
     let mut altered = Altered::default();
     for topics in changes.chunks(TOPICS_AT_ONCE) {
-        let asked = topics.iter().map(|(topic, changes)| (topic, &**changes));
-        let mut answers = alter_topic_configs(connection, asked, timeout).await?;
+        let requested = topics.iter().map(|(topic, changes)| (topic, &**changes));
+        let mut responses = alter_topic_configs(connection, requested, timeout).await?;
         let mut trying = Vec::new();
         for (topic, changes) in topics {
             let each = changes
                 .iter()
                 .map(|change| (Arc::clone(topic), change.clone()));
-            match (answers.remove(topic), &**changes) {
+            match (responses.remove(topic), &**changes) {
                 // The next round finds the difference again.
                 (None, _) => {}
                 (Some(Ok(())), _) => altered.taken.extend(each),
@@ -64,24 +64,26 @@ async fn try_each(
     altered: &mut Altered,
 ) -> Result<(), RequestError> {
     loop {
-        let mut asked: Vec<(usize, Arc<str>, [Wanted; 1])> = Vec::new();
+        let mut requested: Vec<(usize, Arc<str>, [Wanted; 1])> = Vec::new();
         for (at, (topic, tries)) in trying.iter_mut().enumerate() {
-            asked.extend(
+            requested.extend(
                 tries
                     .next_change()
                     .map(|one| (at, Arc::clone(topic), [one])),
             );
         }
-        if asked.is_empty() {
+        if requested.is_empty() {
             break;
         }
-        let request = asked.iter().map(|(_, topic, change)| (topic, &change[..]));
-        let mut answers = alter_topic_configs(connection, request, timeout).await?;
-        for (at, topic, [change]) in asked {
+        let request = requested
+            .iter()
+            .map(|(_, topic, change)| (topic, &change[..]));
+        let mut responses = alter_topic_configs(connection, request, timeout).await?;
+        for (at, topic, [change]) in requested {
             let Some((_, tries)) = trying.get_mut(at) else {
                 continue;
             };
-            match answers.remove(&topic) {
+            match responses.remove(&topic) {
                 Some(Err(refusal)) if !refusal.code.blames_a_config() => {
                     altered.failed.push((topic, refusal));
                 }

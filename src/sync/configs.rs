@@ -161,7 +161,7 @@ struct Due {
     renewed: Vec<(Arc<str>, Vec<Wanted>)>,
     held_anew: Vec<Arc<str>>,
     /// The first error that an operator should read.
-    trouble: Option<String>,
+    failure: Option<String>,
 }
 
 impl Due {
@@ -210,8 +210,8 @@ impl Round for Job {
         Some(match outcome {
             Ok(None) if refused.is_empty() => Ok(()),
             Ok(None) => Err(RoundError::Said(shortened(&refused))),
-            Ok(Some(trouble)) => Err(RoundError::Failed(trouble)),
-            Err(unreached) => Err(RoundError::Unreached(unreached)),
+            Ok(Some(failure)) => Err(RoundError::Failed(failure)),
+            Err(message) => Err(RoundError::Unreached(message)),
         })
     }
 
@@ -247,7 +247,7 @@ impl Job {
         held.collect()
     }
 
-    /// Asks to hold a topic again if somebody has changed its retention.
+    /// Requests another hold of a topic if somebody has changed its retention.
     async fn watch_retention(
         &mut self,
         held: impl Iterator<Item = &Arc<str>>,
@@ -255,12 +255,12 @@ impl Job {
         let names: Vec<Arc<str>> = held.cloned().collect();
         for names in names.chunks(TOPICS_AT_ONCE) {
             let connection = self.context.destination.any(Lane::Control).await;
-            let connection = connection.map_err(|error| chain(&error).to_string())?;
+            let connection = connection.map_err(unreached)?;
             let limit = self.context.request_timeout;
             let found = describe_some_configs(&connection, names, &RETENTION, limit).await;
-            for (topic, configs) in found.map_err(|error| chain(&error).to_string())? {
+            for (topic, configs) in found.map_err(unreached)? {
                 if configs.is_ok_and(|configs| self.expires(&topic, &effective(&configs))) {
-                    // If the queue is full, the next check asks again.
+                    // If the queue is full, the next check repeats the request.
                     self.hold.try_send(topic).ok();
                 }
             }
@@ -310,7 +310,7 @@ impl Job {
             for (topic, configs) in self.describe(&self.context.source, names).await? {
                 let kept = configs.map(|configs| tombstones_kept(&effective(&configs)));
                 if kept.is_ok_and(|kept| held.get(&topic) != Some(&kept)) {
-                    // If the queue is full, the next round asks again.
+                    // If the queue is full, the next round repeats the request.
                     self.hold.try_send(topic).ok();
                 }
             }
@@ -319,7 +319,7 @@ impl Job {
     }
 
     /// Makes the configs of all held topics equal. Returns the first problem that an operator should read. The error is a message: a
-    /// cluster did not answer.
+    /// cluster did not respond.
     async fn keep_equal(
         &mut self,
         held: BTreeMap<Arc<str>, Held>,
@@ -355,7 +355,7 @@ impl Job {
             held_anew = due.held_anew.len(), "topic configs compared"
         );
         for topic in due.held_anew {
-            // If the queue is full, the next round asks again.
+            // If the queue is full, the next round repeats the request.
             self.hold.try_send(topic).ok();
         }
         if !due.renewed.is_empty() {
@@ -366,9 +366,9 @@ impl Job {
                 .map_err(|error| error.to_string())?;
         }
         if due.changes.is_empty() {
-            return Ok(due.trouble);
+            return Ok(due.failure);
         }
-        Ok(due.trouble.or(self.change(due.changes).await?))
+        Ok(due.failure.or(self.change(due.changes).await?))
     }
 
     /// Drops changes for a topic that was replaced: at either cluster, another topic may have its name by now.
@@ -377,12 +377,14 @@ impl Job {
         due: &mut Due,
         held: &BTreeMap<Arc<str>, Held>,
     ) -> Result<(), String> {
-        let asked = due.topics().into_iter();
-        let asked = asked.filter_map(|topic| Some((topic, held.get(topic)?.topic_ids)));
-        let asked: BTreeMap<_, _> = asked.map(|(topic, ids)| (Arc::clone(topic), ids)).collect();
-        if !asked.is_empty() {
-            let same = unchanged(&self.context.source, &self.context.destination, &asked).await;
-            let same = same.map_err(|error| chain(&error).to_string())?;
+        let requested = due.topics().into_iter();
+        let requested = requested.filter_map(|topic| Some((topic, held.get(topic)?.topic_ids)));
+        let requested: BTreeMap<_, _> = requested
+            .map(|(topic, ids)| (Arc::clone(topic), ids))
+            .collect();
+        if !requested.is_empty() {
+            let same = unchanged(&self.context.source, &self.context.destination, &requested).await;
+            let same = same.map_err(unreached)?;
             due.retain(|topic| same.contains(topic));
         }
         Ok(())
@@ -394,10 +396,10 @@ impl Job {
         names: &[Arc<str>],
     ) -> Result<Vec<(Arc<str>, Result<Configs, Refusal>)>, String> {
         let connection = cluster.any(Lane::Control).await;
-        let connection = connection.map_err(|error| chain(&error).to_string())?;
+        let connection = connection.map_err(unreached)?;
         describe_configs(&connection, names, self.context.request_timeout)
             .await
-            .map_err(|error| chain(&error).to_string())
+            .map_err(unreached)
     }
 
     fn readable(
@@ -413,8 +415,8 @@ impl Job {
                     readable.insert(topic, configs);
                 }
                 Err(refusal) => {
-                    let words = error_message(side, &topic, "DescribeConfigs", &refusal);
-                    due.trouble = due.trouble.take().or(words);
+                    let message = error_message(side, &topic, "DescribeConfigs", &refusal);
+                    due.failure = due.failure.take().or(message);
                 }
             }
         }
@@ -457,7 +459,7 @@ impl Job {
     ) -> Result<Option<String>, String> {
         let mirror = Arc::clone(&self.context.mirror);
         let connection = self.context.destination.any(Lane::Control).await;
-        let connection = connection.map_err(|error| chain(&error).to_string())?;
+        let connection = connection.map_err(unreached)?;
         let names = changes.iter().map(|(topic, _)| Arc::clone(topic));
         let held = self
             .context
@@ -472,12 +474,12 @@ impl Job {
             failed,
         } = alter(&connection, &changes, self.context.request_timeout)
             .await
-            .map_err(|error| chain(&error).to_string())?;
+            .map_err(unreached)?;
         let now = self.begun.elapsed();
         let mut set: BTreeMap<Arc<str>, Vec<String>> = BTreeMap::new();
         for (topic, change) in taken {
-            let words = in_words(&change.0, change.1.as_deref());
-            set.entry(Arc::clone(&topic)).or_default().push(words);
+            let message = in_words(&change.0, change.1.as_deref());
+            set.entry(Arc::clone(&topic)).or_default().push(message);
             if self.ledger.taken(&topic, &change, NO_EFFECT, now) {
                 self.log_refused(&topic, &change, NO_EFFECT);
             }
@@ -519,7 +521,7 @@ impl Job {
     }
 }
 
-/// The refusal as a message for an operator. `None` if it passes by itself, or if the topic is gone, which is reported elsewhere.
+/// The refusal as a message for an operator. `None` if it is retriable, or if the topic is gone, which is reported elsewhere.
 fn error_message(side: Side, topic: &str, operation: &str, refusal: &Refusal) -> Option<String> {
     let remedy = match refusal.code {
         code if passes(code) || code == ErrorCode::THROTTLING_QUOTA_EXCEEDED => {
@@ -535,6 +537,10 @@ fn error_message(side: Side, topic: &str, operation: &str, refusal: &Refusal) ->
     Some(format!(
         "{operation} of topic {topic} at the {side}: {refusal}{remedy}"
     ))
+}
+
+fn unreached(error: impl std::error::Error + 'static) -> String {
+    chain(&error).to_string()
 }
 
 /// The first refused keys, with the remedy.
@@ -559,7 +565,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_few_of_what_is_refused_are_named_and_the_rest_counted() {
+    fn the_first_refused_keys_are_named_and_the_rest_counted() {
         let all: Vec<String> = (0..7).map(|at| format!("key{at}")).collect();
         let short = shortened(&all[..2]);
         assert!(
@@ -572,7 +578,7 @@ mod tests {
     }
 
     #[test]
-    fn what_passes_by_itself_is_not_said_and_the_rest_with_a_remedy() {
+    fn retriable_errors_are_not_reported_and_others_have_a_remedy() {
         for (code, part) in [
             (29, Some("--operation AlterConfigs --topic t")),
             (-1, Some("UNKNOWN_SERVER_ERROR")),
@@ -584,11 +590,11 @@ mod tests {
                 code: ErrorCode(code),
                 message: None,
             };
-            let words = error_message(Side::Destination, "t", "AlterConfigs", &refusal);
-            match (part, &words) {
+            let message = error_message(Side::Destination, "t", "AlterConfigs", &refusal);
+            match (part, &message) {
                 (None, None) => {}
-                (Some(part), Some(words)) if words.contains(part) => {}
-                _ => panic!("{code}: {words:?}"),
+                (Some(part), Some(message)) if message.contains(part) => {}
+                _ => panic!("{code}: {message:?}"),
             }
         }
     }

@@ -24,9 +24,9 @@ pub struct MirrorContext {
     pub source: Cluster,
     /// The cluster that is copied to.
     pub destination: Cluster,
-    /// Whether the source answers.
+    /// Whether the source responds.
     pub source_contact: Arc<Contact>,
-    /// Whether the destination answers.
+    /// Whether the destination responds.
     pub destination_contact: Arc<Contact>,
     /// The id that the source must have; absent: the id that the mirror was begun with.
     pub source_cluster_id: Option<Arc<str>>,
@@ -40,7 +40,7 @@ pub struct MirrorContext {
     pub jobs: Arc<Jobs>,
     /// Time between two rounds of a job without an interval of its own.
     pub refresh_interval: Duration,
-    /// How long each answer may take.
+    /// How long each response may take.
     pub request_timeout: Duration,
     /// The wall clock, in milliseconds since 1970.
     pub wall_clock_ms: fn() -> i64,

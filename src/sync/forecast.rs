@@ -1,4 +1,4 @@
-//! Asks both clusters what a failover would lose if the source died now. Any process can answer for a whole mirror. Must not change
+//! Forecasts the losses of a failover if the source died now. Any process can do so for a whole mirror. Must not change
 //! anything, and not decide what counts as lost: `domain::failover::forecast` does.
 
 use std::collections::BTreeMap;
@@ -30,8 +30,8 @@ use crate::kafka::group_offsets::{
 use crate::kafka::offsets::{OffsetKind, describe_producers, list_offsets};
 use crate::kafka::reader::{ReadError, ReadOptions, VisibleReader};
 
-/// The time limit of each answer. The caller waits for the forecast.
-const PATIENCE: Duration = Duration::from_secs(5);
+/// The time limit of each response. The caller waits for the forecast.
+const TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The time limit for counting the records of all partitions.
 const COUNTING: Duration = Duration::from_secs(10);
@@ -42,7 +42,7 @@ const COMPARING: Duration = Duration::from_secs(3);
 /// Longer tails are not read: their records are counted by their offsets.
 const COUNTED_OFFSETS: i64 = 100_000;
 
-/// Partitions that are read at the same time. Each holds an answer of at most 1 MiB.
+/// Partitions that are read at the same time. Each holds a response of at most 1 MiB.
 const READ_AT_ONCE: usize = 8;
 
 /// Makes forecasts for one mirror. Cheap to clone.
@@ -90,12 +90,12 @@ impl Forecaster {
         }
     }
 
-    /// The estimated time of a stop of all topics. Asks no cluster.
+    /// The estimated time of a stop of all topics. Sends no request.
     pub fn stop_time(&self) -> StopTime {
         StopTime::of(self.partitions(BTreeMap::new()).len(), self.long_poll)
     }
 
-    /// Asks both clusters. Takes less than 30 s, also if a cluster is silent.
+    /// Reads both clusters. Takes less than 30 s, also if a cluster is silent.
     pub async fn forecast(&self) -> Forecast {
         let context = &self.lister.context;
         let mut forecast = Forecast {
@@ -108,7 +108,7 @@ impl Forecaster {
             Ok((source, destination)) => {
                 let partitions = self.partitions(self.lister.selected(&source));
                 let names = partitions.keys().cloned();
-                let (copies, _) = logs(&context.destination, names, PATIENCE).await;
+                let (copies, _) = logs(&context.destination, names, TIMEOUT).await;
                 let losses = self.losses(&partitions, &copies, &destination);
                 (forecast.partitions, forecast.groups) =
                     tokio::join!(losses, self.repeats(&copies));
@@ -125,8 +125,8 @@ impl Forecaster {
             return Err("the state topic is not loaded yet".to_owned());
         }
         let listed = tokio::join!(
-            timeout(PATIENCE, context.source.refresh(Topics::All)),
-            timeout(PATIENCE, context.destination.refresh(Topics::All)),
+            timeout(TIMEOUT, context.source.refresh(Topics::All)),
+            timeout(TIMEOUT, context.destination.refresh(Topics::All)),
         );
         match listed {
             (Ok(Ok(source)), Ok(Ok(destination))) => Ok((source, destination)),
@@ -182,7 +182,7 @@ impl Forecaster {
         compared.buffer_unordered(READ_AT_ONCE).collect().await
     }
 
-    /// Asks the source's leaders where the logs end.
+    /// Requests the ends of the logs from the source's leaders.
     async fn behind(
         &self,
         partitions: &Partitions,
@@ -205,19 +205,19 @@ impl Forecaster {
                 parts.push((name.clone(), epoch));
             }
         }
-        let asked = by_leader.iter().map(async |(leader, parts)| {
+        let requested = by_leader.iter().map(async |(leader, parts)| {
             let connection = source.broker(*leader, Lane::Control).await?;
-            let ask = |kind| list_offsets(&connection, kind, parts, PATIENCE);
+            let request = |kind| list_offsets(&connection, kind, parts, TIMEOUT);
             // The high watermark first: the last stable offset is not lower than it was then.
-            let ends = ask(OffsetKind::HighWatermark).await?;
-            let starts = ask(OffsetKind::LogStart).await?;
-            let stable = ask(OffsetKind::LastStable).await?;
+            let ends = request(OffsetKind::HighWatermark).await?;
+            let starts = request(OffsetKind::LogStart).await?;
+            let stable = request(OffsetKind::LastStable).await?;
             Ok::<_, GroupCallError>((ends, starts, stable))
         });
         let mut behind = Vec::new();
-        for (leader, answer) in by_leader.keys().zip(join_all(asked).await) {
-            let (ends, starts, stable) = match answer {
-                Ok(answer) => answer,
+        for (leader, response) in by_leader.keys().zip(join_all(requested).await) {
+            let (ends, starts, stable) = match response {
+                Ok(response) => response,
                 Err(error) => {
                     debug!(%leader, error = %chain(&error), "no forecast for the partitions of a source broker");
                     continue;
@@ -307,8 +307,8 @@ impl Forecaster {
     /// Reads the records behind the copy.
     async fn count(&self, behind: &Behind) -> Result<Loss, ReadError> {
         let options = ReadOptions {
-            request_timeout: PATIENCE,
-            patience: PATIENCE,
+            request_timeout: TIMEOUT,
+            patience: TIMEOUT,
             ..ReadOptions::new(Lane::Compare, false)
         };
         let mut reader = VisibleReader::new(
@@ -334,14 +334,14 @@ impl Forecaster {
         Ok(tail.end())
     }
 
-    /// Asks the leader for open transactions, without their records.
+    /// Requests the open transactions from the leader, without their records.
     async fn open(&self, behind: &Behind) -> Option<Vec<Open>> {
         let source = &self.lister.context.source;
         let (leader, _) = source.leader(&behind.partition)?;
         let connection = source.broker(leader, Lane::Control).await.ok()?;
         let parts = [behind.partition.clone()];
-        let answer = describe_producers(&connection, &parts, PATIENCE).await;
-        let (_, producers) = answer.ok()?.pop()?;
+        let response = describe_producers(&connection, &parts, TIMEOUT).await;
+        let (_, producers) = response.ok()?.pop()?;
         let open = producers.ok()?.into_iter();
         let open = open.filter(|producer| producer.current_txn_start_offset >= 0);
         Some(
@@ -365,11 +365,11 @@ impl Forecaster {
             ..
         } = &self.lister.context;
         let mut found = BrokerGroups::default();
-        for (broker, answer) in read_all(source, |group| filter.matches(group), PATIENCE).await {
-            let answer = answer
+        for (broker, response) in read_all(source, |group| filter.matches(group), TIMEOUT).await {
+            let response = response
                 .map_err(|error| format!("groups of source broker {broker}: {}", chain(&error)))?;
-            found.offsets.extend(answer.offsets);
-            found.shares.extend(answer.shares);
+            found.offsets.extend(response.offsets);
+            found.shares.extend(response.shares);
         }
         let names: Vec<Arc<str>> = found
             .offsets
@@ -422,7 +422,7 @@ async fn offsets_at(
     groups: &[Arc<str>],
     shares: &[Arc<str>],
 ) -> Result<BTreeMap<Arc<str>, GroupOffsets>, String> {
-    let places = coordinators(destination, groups, PATIENCE).await;
+    let places = coordinators(destination, groups, TIMEOUT).await;
     let places = places.map_err(|error| format!("coordinators of groups: {}", chain(&error)))?;
     let mut by_broker: BTreeMap<BrokerId, Vec<Arc<str>>> = BTreeMap::new();
     for (group, place) in places {
@@ -430,14 +430,14 @@ async fn offsets_at(
         by_broker.entry(broker).or_default().push(group);
     }
     let is_share = |group: &Arc<str>| shares.contains(group);
-    let asked = by_broker
+    let requested = by_broker
         .iter()
-        .map(|(broker, groups)| read_offsets_at(destination, *broker, groups, is_share, PATIENCE));
+        .map(|(broker, groups)| read_offsets_at(destination, *broker, groups, is_share, TIMEOUT));
     let mut found = BTreeMap::new();
-    for (broker, answer) in by_broker.keys().zip(join_all(asked).await) {
-        let answer = answer
+    for (broker, response) in by_broker.keys().zip(join_all(requested).await) {
+        let response = response
             .map_err(|error| format!("groups of destination broker {broker}: {}", chain(&error)))?;
-        found.extend(answer);
+        found.extend(response);
     }
     Ok(found)
 }

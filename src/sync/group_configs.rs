@@ -34,8 +34,8 @@ pub(crate) async fn run(context: MirrorContext, filter: NameFilter, interval: Du
     let job = Job {
         context: context.clone(),
         filter,
-        said_denied: false,
-        trouble: None,
+        logged_denied: false,
+        failure: None,
     };
     rounds(&context, JobName::GroupConfigs, schedule, job).await;
 }
@@ -44,9 +44,9 @@ struct Job {
     context: MirrorContext,
     filter: NameFilter,
     /// The log says already that the source does not show the configs of a group.
-    said_denied: bool,
+    logged_denied: bool,
     /// The first refusal of the round.
-    trouble: Option<RoundError>,
+    failure: Option<RoundError>,
 }
 
 impl Round for Job {
@@ -55,8 +55,8 @@ impl Round for Job {
         if !self.context.has_topic(is_mirrored) || !self.context.source_contact.view().reachable {
             return None;
         }
-        self.trouble = None;
-        match (self.copy().await, self.trouble.take()) {
+        self.failure = None;
+        match (self.copy().await, self.failure.take()) {
             (Err(error), _) | (_, Some(error)) => Some(Err(error)),
             (Ok(true), None) => Some(Ok(())),
             // Most clusters have no such configs, and their status does not show this job.
@@ -90,9 +90,9 @@ impl Job {
         let groups: Vec<_> = source.iter().map(|(group, _)| Arc::clone(group)).collect();
         let here = read_group_configs(&context.destination, &groups, context.request_timeout).await;
         let mut here = here.map_err(RoundError::unreached)?.ok_or_else(|| {
-            let words = "the destination is older than Kafka 4.0 and has no configs of groups: upgrade it, or name the groups in \
+            let message = "the destination is older than Kafka 4.0 and has no configs of groups: upgrade it, or name the groups in \
                          mirror.groups.exclude";
-            RoundError::Failed(words.to_owned())
+            RoundError::Failed(message.to_owned())
         })?;
         for (group, values) in source {
             let found = match here.remove(&group) {
@@ -139,7 +139,7 @@ impl Job {
                 Ok(values) => groups.push((group, values)),
                 // The right is optional, and the group may have no configs.
                 Err(refusal) if refusal.code == ErrorCode::GROUP_AUTHORIZATION_FAILED => {
-                    if !std::mem::replace(&mut self.said_denied, true) {
+                    if !std::mem::replace(&mut self.logged_denied, true) {
                         info!(
                             mirror = %self.context.mirror, %group,
                             "truemirror copies no configs of a group without DescribeConfigs on it; {}",
@@ -168,7 +168,7 @@ impl Job {
         for change in changes {
             if let Err(refusal) = self.send(group, std::slice::from_ref(change)).await? {
                 let config = in_words(&change.0, change.1.as_deref());
-                self.trouble.get_or_insert_with(|| {
+                self.failure.get_or_insert_with(|| {
                     RoundError::Failed(format!(
                         "the destination refuses {config} for group {group}: {refusal}; let its brokers allow the value, or change it at \
                          the source"
@@ -200,14 +200,14 @@ impl Job {
 
     /// Keeps a refusal for the outcome of the round. `operation` is the ACL operation that the request needs.
     fn refused(&mut self, side: Side, group: &str, operation: &str, refusal: &Refusal) {
-        let words = format!("configs of group {group} at the {side}: {refusal}");
-        self.trouble.get_or_insert_with(|| match refusal.code {
+        let message = format!("configs of group {group} at the {side}: {refusal}");
+        self.failure.get_or_insert_with(|| match refusal.code {
             ErrorCode::GROUP_AUTHORIZATION_FAILED => {
                 let remedy = grant(side, operation, &format!("--group {group}"));
-                RoundError::Failed(format!("{words}; {remedy}"))
+                RoundError::Failed(format!("{message}; {remedy}"))
             }
-            code if passes(code) => RoundError::Passing(words),
-            _ => RoundError::Failed(words),
+            code if passes(code) => RoundError::Passing(message),
+            _ => RoundError::Failed(message),
         });
     }
 }

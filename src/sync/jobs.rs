@@ -14,9 +14,9 @@ use crate::metrics::Metrics;
 /// Why a round did not do all of its work. The next round tries again.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum RoundError {
-    /// A broker does not answer. The contact of its cluster reports that.
+    /// A broker does not respond. The contact of its cluster reports that.
     Unreached(String),
-    /// A broker cannot answer now, for example while a coordinator loads. It is logged only if it lasts.
+    /// A broker cannot respond now, for example while a coordinator loads. It is logged only if it lasts.
     Passing(String),
     /// An operator should read this error: it says what was refused, and what to do.
     Failed(String),
@@ -50,7 +50,7 @@ struct Shown {
     /// Time of the first failed round since the last success.
     failing_since: Option<Instant>,
     /// The failure that was logged last.
-    said: Option<String>,
+    logged: Option<String>,
 }
 
 impl Jobs {
@@ -84,14 +84,14 @@ impl Jobs {
         let shown = shown.entry(job).or_insert_with(|| Shown {
             status: JobStatus::new(job),
             failing_since: None,
-            said: None,
+            logged: None,
         });
         let (what, done) = job.words();
         let Err(error) = outcome else {
             shown.status.last_success_ms = Some(now_ms);
             shown.status.last_error = None;
             shown.failing_since = None;
-            if shown.said.take().is_some() {
+            if shown.logged.take().is_some() {
                 info!(mirror, "{what} are {done} again");
             }
             let seconds = Duration::from_millis(u64::try_from(now_ms).unwrap_or(0));
@@ -103,22 +103,22 @@ impl Jobs {
         };
         self.metrics.sync_failures.with_label_values(&labels).inc();
         let since = *shown.failing_since.get_or_insert_with(Instant::now);
-        let (error, is_news) = match error {
+        let (error, is_new) = match error {
             RoundError::Unreached(error) => {
                 debug!(mirror, error, "a round for {what} waits for a cluster");
                 return;
             }
             RoundError::Said(error) => {
-                shown.said = Some(error.clone());
+                shown.logged = Some(error.clone());
                 (error, false)
             }
             RoundError::Passing(error) => (error, since.elapsed() >= PASSES_WITHIN),
             RoundError::Failed(error) => (error, true),
         };
         shown.status.last_error = Some(error.clone());
-        if is_news && shown.said.as_ref() != Some(&error) {
+        if is_new && shown.logged.as_ref() != Some(&error) {
             warn!(mirror, error, "{what} are not {done}: truemirror retries");
-            shown.said = Some(error);
+            shown.logged = Some(error);
         } else {
             debug!(mirror, error, "{what} are not {done}: truemirror retries");
         }

@@ -18,7 +18,7 @@ use crate::kafka::cluster::{Metadata, Topics};
 const LAST_CHANCE: Duration = Duration::from_millis(400);
 
 /// The time limit of a listing. The operator waits for it.
-const PATIENCE: Duration = Duration::from_secs(5);
+const TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Lists the source of one mirror. Cheap to clone.
 #[derive(Clone, Debug)]
@@ -33,7 +33,7 @@ impl Lister {
         let contact = self.context.source_contact.view();
         let unheard = contact.since_last_answer;
         let was_gone = contact.error.is_some() && unheard.is_none_or(|since| since > UNHEARD);
-        let patience = if was_gone { LAST_CHANCE } else { PATIENCE };
+        let patience = if was_gone { LAST_CHANCE } else { TIMEOUT };
         match timeout(patience, self.context.source.refresh(Topics::All)).await {
             Ok(Ok(source)) if self.is_another_cluster(&source) => Listing::Gone,
             Ok(Ok(source)) => {

@@ -25,13 +25,13 @@ use crate::wire::error_code::ErrorCode;
 pub async fn run(context: MirrorContext, client_id: Arc<str>) {
     let schedule = Schedule {
         interval: context.refresh_interval,
-        // Two connections and three answers.
+        // Two connections and three responses.
         deadline: context.request_timeout.saturating_mul(5),
     };
     let job = Job {
         context: context.clone(),
         client_id,
-        said_without: false,
+        logged_unsupported: false,
     };
     rounds(&context, JobName::Quotas, schedule, job).await;
 }
@@ -40,7 +40,7 @@ struct Job {
     context: MirrorContext,
     client_id: Arc<str>,
     /// The log says already that the source has no quotas to copy.
-    said_without: bool,
+    logged_unsupported: bool,
 }
 
 impl Round for Job {
@@ -52,8 +52,8 @@ impl Round for Job {
         match self.copy().await {
             Ok(true) => Some(Ok(())),
             Ok(false) => {
-                if !self.said_without {
-                    self.said_without = true;
+                if !self.logged_unsupported {
+                    self.logged_unsupported = true;
                     info!(
                         mirror = %self.context.mirror,
                         "client quotas are not copied: the source is older than Kafka 2.6 and cannot list them"
@@ -125,21 +125,21 @@ impl Job {
 
 /// The error as a message, with a remedy for the operator. `operation` is the ACL operation that the request needs.
 fn round_error(error: &AdminError, side: Side, operation: &str) -> RoundError {
-    let words = chain(error);
+    let message = chain(error);
     match error {
         AdminError::Request(RequestError::UnsupportedVersion(_)) => RoundError::Failed(format!(
-            "the {side}: {words}; bring its Kafka up to date, or set mirror.quotas.sync = false"
+            "the {side}: {message}; bring its Kafka up to date, or set mirror.quotas.sync = false"
         )),
         AdminError::Request(_) | AdminError::LeftOut { .. } => {
-            RoundError::Unreached(words.to_string())
+            RoundError::Unreached(message.to_string())
         }
         AdminError::Refused { refusal, .. }
             if refusal.code == ErrorCode::CLUSTER_AUTHORIZATION_FAILED =>
         {
             let remedy = grant(side, operation, "--cluster");
-            RoundError::Failed(format!("the {side}: {words}; {remedy}"))
+            RoundError::Failed(format!("the {side}: {message}; {remedy}"))
         }
-        AdminError::Refused { .. } => RoundError::Failed(format!("the {side}: {words}")),
+        AdminError::Refused { .. } => RoundError::Failed(format!("the {side}: {message}")),
     }
 }
 
@@ -149,7 +149,7 @@ mod tests {
     use crate::kafka::admin::Refusal;
 
     #[test]
-    fn a_missing_right_is_said_with_the_command_that_grants_it() {
+    fn an_authorization_error_names_the_command_that_grants_the_right() {
         let refused = |code| AdminError::Refused {
             api: "DescribeClientQuotas",
             subject: "the cluster".into(),
@@ -173,9 +173,9 @@ mod tests {
                 vec!["the source: ", "words"],
             ),
         ] {
-            let trouble = round_error(&refused(code), Side::Source, "DescribeConfigs");
-            let RoundError::Failed(text) = trouble else {
-                panic!("{trouble:?}");
+            let failure = round_error(&refused(code), Side::Source, "DescribeConfigs");
+            let RoundError::Failed(text) = failure else {
+                panic!("{failure:?}");
             };
             for part in parts {
                 assert!(text.contains(part), "{part} in {text}");

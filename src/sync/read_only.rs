@@ -39,7 +39,7 @@ const DEADLINE: Duration = Duration::from_secs(300);
 /// An ordinary principal is not tested again for so long: brokers read `super.users` only when they start.
 const ORDINARY_FOR: Duration = Duration::from_secs(600);
 
-/// Pause before the next check if a cluster does not answer, or is not ready yet.
+/// Pause before the next check if a cluster does not respond, or is not ready yet.
 const RETRY_PAUSE: Duration = Duration::from_secs(5);
 
 /// What an operator can do if truemirror cannot deny writes.
@@ -68,7 +68,7 @@ fn refused(what: &str, refused: &[(&Arc<str>, Refusal)]) -> Result<(), AclError>
 }
 
 impl ReadOnly {
-    /// Prepares this for one mirror. Asks no cluster yet.
+    /// Prepares this for one mirror. Sends no request yet.
     pub fn new(context: MirrorContext, policy: ReadOnlyPolicy) -> Self {
         Self {
             context,
@@ -96,11 +96,11 @@ impl ReadOnly {
             if rules.is_empty() {
                 continue;
             }
-            let answers = create_acls(connection, &rules, self.context.request_timeout).await;
-            let answers = answers.map_err(|error| at_destination(&error))?;
+            let responses = create_acls(connection, &rules, self.context.request_timeout).await;
+            let responses = responses.map_err(|error| at_destination(&error))?;
             let (mut not_there, mut refusals) = (Vec::new(), Vec::new());
-            for (topic, answer) in ours.iter().zip(answers) {
-                match answer {
+            for (topic, response) in ours.iter().zip(responses) {
+                match response {
                     Ok(()) => {
                         debug!(mirror = %self.context.mirror, %topic, "everybody is denied to write");
                     }
@@ -132,8 +132,8 @@ impl ReadOnly {
         let connection = self.context.destination.any(Lane::Control).await?;
         for some in topics.chunks(ACLS_AT_ONCE) {
             let rules: Vec<AclRule> = some.iter().map(rule).collect();
-            let answers = delete_acls(&connection, &rules, self.context.request_timeout).await;
-            let answers = match answers {
+            let responses = delete_acls(&connection, &rules, self.context.request_timeout).await;
+            let responses = match responses {
                 Err(error) if error.code() == Some(ErrorCode::SECURITY_DISABLED) => {
                     // Nobody is denied anything without an authorizer. The ACL may still be stored and apply under a new authorizer:
                     // nobody can see that now.
@@ -145,11 +145,11 @@ impl ReadOnly {
                     self.forget(some.to_vec()).await?;
                     continue;
                 }
-                answers => answers.map_err(|error| at_destination(&error))?,
+                responses => responses.map_err(|error| at_destination(&error))?,
             };
             let (mut gone, mut refusals) = (Vec::new(), Vec::new());
-            for (topic, answer) in some.iter().zip(answers) {
-                match answer {
+            for (topic, response) in some.iter().zip(responses) {
+                match response {
                     Ok(()) => gone.push(Arc::clone(topic)),
                     Err(refusal) => refusals.push((topic, refusal)),
                 }
@@ -241,16 +241,16 @@ impl Checks {
 
     /// True if a further topic needs a change, or if the last check is long ago.
     fn is_due(&mut self, open: BTreeSet<Arc<str>>, now: Instant, interval: Duration) -> bool {
-        let is_news = !open.is_subset(&self.open);
+        let is_new = !open.is_subset(&self.open);
         self.open = open;
-        let is_due = is_news || now >= self.next;
+        let is_due = is_new || now >= self.next;
         if is_due {
             self.next = now + interval;
         }
         is_due
     }
 
-    /// Records the outcome of a check. After an error that passes by itself, the next check comes sooner.
+    /// Records the outcome of a check. After a retriable error, the next check comes sooner.
     fn ended(&mut self, outcome: &Result<(), RoundError>, now: Instant) {
         if let Err(RoundError::Unreached(_) | RoundError::Passing(_)) = outcome {
             self.next = self.next.min(now + RETRY_PAUSE);
@@ -309,10 +309,10 @@ impl Job {
                 }
             }
         }
-        // An error means that the sender has ended: there is no news.
-        let has_news = self.states_version.has_changed().unwrap_or(false)
+        // An error means that the sender has ended: nothing has changed.
+        let has_changed = self.states_version.has_changed().unwrap_or(false)
             || self.context.topics.has_changed().unwrap_or(false);
-        if !has_news && now < self.checks.next {
+        if !has_changed && now < self.checks.next {
             return None;
         }
         let denies = policy == ReadOnlyPolicy::Acl;
@@ -366,7 +366,9 @@ impl Job {
             .as_ref()
             .is_some_and(|(principal, at)| match principal {
                 // Each broker reads `super.users` from its own file, so a new broker must be tested too.
-                Principal::SuperUser(asked) => brokers.brokers.keys().all(|id| asked.contains(id)),
+                Principal::SuperUser(requested) => {
+                    brokers.brokers.keys().all(|id| requested.contains(id))
+                }
                 Principal::Ordinary(_) => at.elapsed() < ORDINARY_FOR,
             });
         if !is_known {
@@ -379,8 +381,8 @@ impl Job {
             self.principal = Some((principal, Instant::now()));
         }
         Ok(match &self.principal {
-            Some((Principal::Ordinary(words), _)) => Some(format!(
-                "truemirror's principal is no super user at the destination ({words}). An ACL that denies Write would stop \
+            Some((Principal::Ordinary(message), _)) => Some(format!(
+                "truemirror's principal is no super user at the destination ({message}). An ACL that denies Write would stop \
                  truemirror too, so truemirror creates none: add the principal to super.users of all brokers and controllers, \
                  {OR_DETECT}"
             )),
@@ -414,7 +416,7 @@ mod tests {
     use crate::kafka::cluster::Side;
 
     #[test]
-    fn rules_are_looked_at_when_there_is_news_and_now_and_then() {
+    fn acls_are_checked_after_a_change_and_periodically() {
         let interval = Duration::from_secs(30);
         let begin = Instant::now();
         let mut checks = Checks::new(begin);
@@ -449,7 +451,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_refused_is_said_with_the_rule_and_the_remedy() {
+    fn a_refusal_names_the_rule_and_the_remedy() {
         let topic: Arc<str> = "t".into();
         let refusal = |code| Refusal {
             code,
@@ -466,12 +468,12 @@ mod tests {
                 "POLICY_VIOLATION (44) (1 topics)",
             ),
         ] {
-            let said = refused("create", &[(&topic, refusal(code))]);
-            let Err(AclError::Round(RoundError::Failed(words))) = said else {
-                panic!("{said:?}");
+            let logged = refused("create", &[(&topic, refusal(code))]);
+            let Err(AclError::Round(RoundError::Failed(message))) = logged else {
+                panic!("{logged:?}");
             };
-            assert!(words.contains("DENY WRITE on TOPIC t"), "{words}");
-            assert!(words.ends_with(remedy), "{words}");
+            assert!(message.contains("DENY WRITE on TOPIC t"), "{message}");
+            assert!(message.ends_with(remedy), "{message}");
         }
         let without = round_error(AclError::NoAuthorizer(Side::Destination));
         assert_eq!(without, RoundError::Failed(no_authorizer()));

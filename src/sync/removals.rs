@@ -1,4 +1,4 @@
-//! Answers which records a mirror would remove at the destination after `start`, `resume` or `recover`. Must not change a cluster, nor
+//! Finds out which records a mirror would remove at the destination after `start`, `resume` or `recover`. Must not change a cluster, nor
 //! compare logs itself: `crate::removal` does.
 
 use std::sync::Arc;
@@ -24,7 +24,7 @@ use crate::wire::mirror_rpc::{MirrorRemovals, PartitionCut, RemovalQuery, TopicR
 const COMPARED_AT_ONCE: usize = 4;
 
 /// How long to wait for the source's state topic. Without it, whole logs are compared.
-const OTHER_SIDE_PATIENCE: Duration = Duration::from_secs(5);
+const SOURCE_STATES_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Previews the removals of one mirror. Cheap to clone.
 #[derive(Clone, Debug)]
@@ -40,7 +40,7 @@ struct Clusters {
     source: (Cluster, Arc<Metadata>),
     destination: (Cluster, Arc<Metadata>),
     /// The state topic of the source.
-    other_side: Option<ReadModel>,
+    source_states: Option<ReadModel>,
 }
 
 impl Previews {
@@ -119,13 +119,13 @@ impl Previews {
             connect(&self.context.destination)
         )?;
         Ok(Clusters {
-            other_side: self.read_other_side(&source.0, &source.1).await,
+            source_states: self.read_source_states(&source.0, &source.1).await,
             source,
             destination,
         })
     }
 
-    async fn read_other_side(&self, source: &Cluster, metadata: &Metadata) -> Option<ReadModel> {
+    async fn read_source_states(&self, source: &Cluster, metadata: &Metadata) -> Option<ReadModel> {
         let found = metadata.topics.get(&self.state_topic);
         let found = found.filter(|found| found.error.is_none())?;
         let (model, reading) = read_elsewhere(
@@ -136,10 +136,10 @@ impl Previews {
             // The end of this function drops the reader.
             CancellationToken::new(),
         );
-        let mut news = model.watch();
-        let loaded = async { while !model.is_loaded() && news.changed().await.is_ok() {} };
+        let mut changes = model.watch();
+        let loaded = async { while !model.is_loaded() && changes.changed().await.is_ok() {} };
         tokio::select! {
-            _ = timeout(OTHER_SIDE_PATIENCE, loaded) => {}
+            _ = timeout(SOURCE_STATES_TIMEOUT, loaded) => {}
             () = reading => {}
         }
         model.is_loaded().then_some(model)
@@ -176,7 +176,7 @@ impl Previews {
             mirror,
             here: model,
             there: clusters
-                .other_side
+                .source_states
                 .as_ref()
                 .zip(clusters.destination.1.cluster_id.as_ref()),
         };

@@ -54,9 +54,9 @@ pub(super) async fn rounds(
             }
             // A model that is read only in part may show a stopped topic as mirrored.
             let model = states.model();
-            let mut news = model.watch();
+            let mut changes = model.watch();
             while !model.is_loaded() {
-                if news.changed().await.is_err() {
+                if changes.changed().await.is_err() {
                     return;
                 }
             }
@@ -65,8 +65,8 @@ pub(super) async fn rounds(
                 Ok(None) => {}
                 Ok(Some(outcome)) => jobs.ended(job, begun, outcome),
                 Err(_) => {
-                    let words = format!("the round took longer than {:?}", schedule.deadline);
-                    jobs.ended(job, begun, Err(RoundError::Failed(words)));
+                    let message = format!("the round took longer than {:?}", schedule.deadline);
+                    jobs.ended(job, begun, Err(RoundError::Failed(message)));
                 }
             }
         };

@@ -17,7 +17,7 @@ pub(super) fn is_same(mirrored: TopicId, found: &TopicMetadata) -> bool {
 /// name: the data then belongs to the returned topics.
 ///
 /// # Errors
-/// If a cluster does not answer.
+/// If a cluster does not respond.
 pub(super) async fn unchanged(
     source: &Cluster,
     destination: &Cluster,

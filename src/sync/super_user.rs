@@ -1,9 +1,9 @@
 //! Finds out whether our principal is a super user at the destination: ACLs do not apply to super users. Must not deny anything that
 //! somebody uses.
 //!
-//! No Kafka request answers this. Brokers do not show `super.users`, and ACLs can allow an ordinary principal everything. A DENY tells
+//! No Kafka request shows this. Brokers do not show `super.users`, and ACLs can allow an ordinary principal everything. A DENY tells
 //! the two apart: it beats every ALLOW, and only super users are exempt. So a test ACL denies everybody to describe a group that does not
-//! exist. Every broker is asked for that group, and the ACL is removed. Before that, simple requests may already show that the principal
+//! exist. Every broker gets a request for that group, and the ACL is removed. Before that, simple requests may already show that the principal
 //! is no super user.
 //!
 //! The state topic lists the test ACL as the mirror's before it is created, and forgets it after it is removed, as for copied ACLs. If
@@ -50,8 +50,8 @@ pub(super) enum Principal {
     Ordinary(String),
 }
 
-fn retriable(words: String) -> AclError {
-    AclError::Round(RoundError::Passing(words))
+fn retriable(message: String) -> AclError {
+    AclError::Round(RoundError::Passing(message))
 }
 
 impl MirrorContext {
@@ -63,14 +63,14 @@ impl MirrorContext {
         let rule = probe(&group);
         match describe_acls_like(&connection, &rule, false, timeout).await {
             Err(error) if error.code() == Some(ErrorCode::CLUSTER_AUTHORIZATION_FAILED) => {
-                let words = "it may not describe ACLs";
-                return Ok(Principal::Ordinary(words.to_owned()));
+                let message = "it may not describe ACLs";
+                return Ok(Principal::Ordinary(message.to_owned()));
             }
             looked => looked.map_err(|error| at_destination(&error))?,
         };
         let seen = no_super_user(&connection, &group, timeout).await;
-        if let Some(words) = seen.map_err(|error| at_destination(&error))? {
-            return Ok(Principal::Ordinary(words));
+        if let Some(message) = seen.map_err(|error| at_destination(&error))? {
+            return Ok(Principal::Ordinary(message));
         }
         let mirror = Arc::clone(&self.mirror);
         let rules = vec![rule.clone()];
@@ -94,13 +94,13 @@ impl MirrorContext {
         let created = created.await.map_err(|error| at_destination(&error))?;
         if let Some(Err(refusal)) = created.into_iter().next() {
             if refusal.code == ErrorCode::CLUSTER_AUTHORIZATION_FAILED {
-                let words = "it may not create ACLs";
-                return Ok(Principal::Ordinary(words.to_owned()));
+                let message = "it may not create ACLs";
+                return Ok(Principal::Ordinary(message.to_owned()));
             }
-            let words = format!("cannot create {rule}: {refusal}");
-            return Err(AclError::Round(RoundError::Failed(words)));
+            let message = format!("cannot create {rule}: {refusal}");
+            return Err(AclError::Round(RoundError::Failed(message)));
         }
-        let mut asked = BTreeSet::new();
+        let mut requested = BTreeSet::new();
         for broker in self.destination.leaders().brokers.keys().copied() {
             // Skip an unreachable broker: nobody else can use it either.
             let connection = match self.destination.broker(broker, Lane::Control).await {
@@ -111,19 +111,19 @@ impl MirrorContext {
                 }
             };
             if !self.may_in_spite_of(&connection, group, rule).await? {
-                let words = format!(
+                let message = format!(
                     "an ACL that denies access to everybody applies to it at broker {broker}"
                 );
-                return Ok(Principal::Ordinary(words));
+                return Ok(Principal::Ordinary(message));
             }
-            asked.insert(broker);
+            requested.insert(broker);
         }
-        if asked.is_empty() {
+        if requested.is_empty() {
             return Err(AclError::Round(RoundError::Unreached(
                 "no broker of the destination can be asked".to_owned(),
             )));
         }
-        Ok(Principal::SuperUser(asked))
+        Ok(Principal::SuperUser(requested))
     }
 
     /// Waits until a broker applies the test ACL. True if the broker lets us describe the group all the same.
@@ -138,7 +138,7 @@ impl MirrorContext {
         wait_for_rules(connection, &rules, goes_by, self.request_timeout).await?;
         let may = may_describe_group(connection, group, self.request_timeout).await;
         let may = may.map_err(|error| at_destination(&error))?;
-        // The answer counts only if the ACL existed before and after it.
+        // The response counts only if the ACL existed before and after it.
         let there = describe_acls_like(connection, rule, false, self.request_timeout).await;
         let there = there.map_err(|error| at_destination(&error))?;
         if !there.contains(rule) {
@@ -161,12 +161,12 @@ impl MirrorContext {
 
     async fn remove(&self, connection: &Connection, rules: &[AclRule]) -> Result<(), AclError> {
         match delete_acls(connection, rules, self.request_timeout).await {
-            Ok(answers) => {
-                let refused = rules.iter().zip(answers);
-                let refused = refused.filter_map(|(rule, answer)| Some((rule, answer.err()?)));
+            Ok(responses) => {
+                let refused = rules.iter().zip(responses);
+                let refused = refused.filter_map(|(rule, response)| Some((rule, response.err()?)));
                 if let Some((rule, refusal)) = refused.into_iter().next() {
-                    let words = format!("cannot remove {rule}: {refusal}");
-                    return Err(AclError::Round(RoundError::Failed(words)));
+                    let message = format!("cannot remove {rule}: {refusal}");
+                    return Err(AclError::Round(RoundError::Failed(message)));
                 }
             }
             // Without an authorizer there are no rules.

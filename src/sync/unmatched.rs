@@ -1,19 +1,18 @@
 //! Counts the records of the source below the end of a copy that the copy does not have. Equal log ends prove nothing: a source can lose
 //! its tail and take other records at the same offsets. Must not count the records behind the copy.
 
-use std::collections::VecDeque;
 use std::ops::Range;
 use std::time::Duration;
 
 use crate::domain::failover::forecast::Count;
 use crate::domain::types::{TopicId, TopicPartition};
 use crate::kafka::cluster::{Cluster, Lane};
+use crate::kafka::cursor::Cursor;
 use crate::kafka::reader::{ReadError, ReadOptions, VisibleReader};
 use crate::kafka::record_format::differing_parts;
-use crate::wire::records::Record;
 
 /// The time limit of each response.
-const PATIENCE: Duration = Duration::from_secs(5);
+const TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The most offsets that are compared. Earlier records are counted by their offsets.
 const COMPARED_OFFSETS: i64 = 100_000;
@@ -90,47 +89,32 @@ impl Overlap<'_> {
     }
 
     async fn compare(&self, range: Range<i64>) -> Result<Compared, ReadError> {
-        let mut source = self.reader(self.source, &range);
-        let mut destination = self.reader(self.destination, &range);
-        let mut copies: VecDeque<Record> = VecDeque::new();
+        let mut source = self.records(self.source, &range);
+        let mut destination = self.records(self.destination, &range);
         let mut compared = Compared::default();
-        while let Some(batch) = source.next().await? {
-            for record in &batch.records {
-                loop {
-                    while copies
-                        .pop_front_if(|copy| copy.offset < record.offset)
-                        .is_some()
-                    {}
-                    if !copies.is_empty() {
-                        break;
-                    }
-                    let Some(batch) = destination.next().await? else {
-                        break;
-                    };
-                    copies.extend(batch.records);
-                }
-                let is_there = match copies.front().filter(|copy| copy.offset == record.offset) {
-                    Some(copy) => differing_parts(record, copy).is_none(),
-                    // Each side removes old tombstones at its own time.
-                    None if record.value.is_none() => continue,
-                    None => false,
-                };
-                compared.unmatched = compared.unmatched.saturating_add(i64::from(!is_there));
-                let first = compared.ends.map_or(is_there, |(first, _)| first);
-                compared.ends = Some((first, is_there));
-            }
+        while let Some(record) = source.next().await? {
+            let is_there = match destination.at(record.offset).await? {
+                Some(copy) => differing_parts(&record, &copy).is_none(),
+                // Each side removes old tombstones at its own time.
+                None if record.value.is_none() => continue,
+                None => false,
+            };
+            compared.unmatched = compared.unmatched.saturating_add(i64::from(!is_there));
+            let first = compared.ends.map_or(is_there, |(first, _)| first);
+            compared.ends = Some((first, is_there));
         }
         Ok(compared)
     }
 
-    fn reader(&self, log: Log<'_>, range: &Range<i64>) -> VisibleReader {
+    fn records(&self, log: Log<'_>, range: &Range<i64>) -> Cursor {
         let options = ReadOptions {
-            request_timeout: PATIENCE,
-            patience: PATIENCE,
+            request_timeout: TIMEOUT,
+            patience: TIMEOUT,
             ..ReadOptions::new(Lane::Compare, true)
         };
         let range = range.start.max(log.start_offset)..range.end;
         let (cluster, partition) = (log.cluster.clone(), self.partition.clone());
-        VisibleReader::new(cluster, partition, log.topic_id, range, options).sparing()
+        let reader = VisibleReader::new(cluster, partition, log.topic_id, range, options);
+        Cursor::new(Some(reader.sparing()))
     }
 }

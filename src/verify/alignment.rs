@@ -20,7 +20,7 @@ use crate::kafka::tail::{proof_start, tail};
 use crate::wire::empties::is_empty;
 
 /// The time limit for reading one batch.
-const PATIENCE: Duration = Duration::from_secs(5);
+const TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Equal records of this size at the end of both logs are enough.
 const PROOF_BYTES: usize = 64 << 10;
@@ -59,7 +59,7 @@ pub(crate) enum Alignment {
     Unavailable(String),
 }
 
-/// What a comparison tells about two logs that agree.
+/// The facts about two logs that agree.
 #[derive(Clone, Debug)]
 pub(crate) struct Agreed {
     /// The end of the destination's log.
@@ -97,11 +97,11 @@ impl<E: std::error::Error + 'static> From<E> for AlignError {
 }
 
 /// Compares the two logs: the end of the destination's log, or all of it if that end has batches of other producers.
-pub(crate) async fn align(question: Question) -> Alignment {
-    match question.compare().await {
+pub(crate) async fn align(request: Question) -> Alignment {
+    match request.compare().await {
         Ok(agreed) => Alignment::Equal(agreed),
         Err(AlignError::Differs(failure)) => Alignment::Stop(failure),
-        Err(Unreadable(words)) => Alignment::Unavailable(words),
+        Err(Unreadable(message)) => Alignment::Unavailable(message),
     }
 }
 
@@ -116,7 +116,7 @@ pub(crate) async fn writer_at(
     offset: i64,
 ) -> Result<Option<ProducerId>, ReadError> {
     let options = ReadOptions {
-        patience: PATIENCE,
+        patience: TIMEOUT,
         ..ReadOptions::new(Lane::Compare, false)
     };
     let range = offset..offset.saturating_add(1);
@@ -189,10 +189,7 @@ impl Question {
         let Some(stopped) = &self.stopped_ends else {
             return Ok(false);
         };
-        let at = |index| TopicPartition {
-            topic: Arc::clone(&self.partition.topic),
-            partition: index,
-        };
+        let at = |index| TopicPartition::new(&self.partition.topic, index);
         let names: Vec<_> = stopped.iter().map(|(index, _)| at(*index)).collect();
         let mut found = read_ends(&self.destination, &names, &self.verify_options()).await;
         for (name, (_, stopped_end)) in names.iter().zip(stopped) {
@@ -261,7 +258,7 @@ impl Question {
                 return Err(Unreadable(message.to_owned()));
             }
             let found = found?;
-            // Behind the last batch, the epoch of removed records is unknown. The epoch of the leader that was asked is right, because the
+            // Behind the last batch, the epoch of removed records is unknown. The epoch of the leader that was read is right, because the
             // removed records are part of its log.
             agreed.source_epoch = match found.source_end >= end {
                 true => found.source_epoch,
@@ -323,8 +320,8 @@ impl Question {
 
     fn verify_options(&self) -> VerifyOptions {
         VerifyOptions {
-            request_timeout: self.timeout.min(PATIENCE),
-            patience: PATIENCE,
+            request_timeout: self.timeout.min(TIMEOUT),
+            patience: TIMEOUT,
             ..VerifyOptions::default()
         }
     }
@@ -353,7 +350,7 @@ impl Question {
         writer.is_some_and(|writer| self.ours.contains(&writer))
     }
 
-    /// The producer of a batch. A damaged batch has none. If the broker does not answer in time, the comparison ends, because the producer
+    /// The producer of a batch. A damaged batch has none. If the broker does not respond in time, the comparison ends, because the producer
     /// may still be truemirror.
     async fn writer_at(&self, offset: i64) -> Result<Option<ProducerId>, AlignError> {
         let (topic_id, partition) = (self.destination_topic_id, &self.partition);
@@ -368,7 +365,7 @@ impl Question {
     async fn is_compacted(&self) -> Result<bool, AlignError> {
         let connection = self.source.any(Lane::Control).await?;
         let topics = [Arc::clone(&self.partition.topic)];
-        let found = describe_configs(&connection, &topics, self.timeout.min(PATIENCE)).await?;
+        let found = describe_configs(&connection, &topics, self.timeout.min(TIMEOUT)).await?;
         // Without the permission to read configs, both sides must have the same records.
         let configs = found.into_iter().find_map(|(_, configs)| configs.ok());
         let policy = configs.and_then(|configs| configs.get("cleanup.policy")?.value.clone());
@@ -409,12 +406,12 @@ impl Question {
                 &connection,
                 OffsetKind::LogStart,
                 &parts,
-                self.timeout.min(PATIENCE)
+                self.timeout.min(TIMEOUT)
             ),
-            list_offsets(&connection, other, &parts, self.timeout.min(PATIENCE)),
+            list_offsets(&connection, other, &parts, self.timeout.min(TIMEOUT)),
         );
-        let offset = |mut answers: Vec<(_, Result<ListedOffset, _>)>| {
-            let found = answers.pop().map(|(_, found)| found);
+        let offset = |mut responses: Vec<(_, Result<ListedOffset, _>)>| {
+            let found = responses.pop().map(|(_, found)| found);
             found.unwrap_or(Err(PartitionError::LeftOut))
         };
         Ok((offset(one?)?.offset, offset(other?)?.offset))
@@ -507,14 +504,10 @@ impl Question {
         if comparer.lacks(Side::Source) {
             // The later record may lie where the destination has nothing yet.
             let (_, end) = self.start_and(&self.source, OffsetKind::LastStable).await?;
-            let range = self.destination_log_end_offset..end;
-            let mut reader = VisibleReader::new(
-                self.source.clone(),
-                self.partition.clone(),
-                self.source_topic_id,
-                range,
-                self.options(true),
-            );
+            let (source, partition) = (self.source.clone(), self.partition.clone());
+            let (range, options) = (self.destination_log_end_offset..end, self.options(true));
+            let mut reader =
+                VisibleReader::new(source, partition, self.source_topic_id, range, options);
             comparer.look_ahead(Side::Source, &mut reader).await?;
         }
         let Some((offset, lacks)) = comparer.lacking() else {
@@ -535,8 +528,8 @@ impl Question {
     /// A comparison that waits for a slow broker ends soon, so that others can run. It is repeated later.
     fn options(&self, read_committed: bool) -> ReadOptions {
         ReadOptions {
-            request_timeout: self.timeout.min(PATIENCE),
-            patience: PATIENCE,
+            request_timeout: self.timeout.min(TIMEOUT),
+            patience: TIMEOUT,
             ..ReadOptions::new(Lane::Compare, read_committed)
         }
     }

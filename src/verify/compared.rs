@@ -162,12 +162,13 @@ impl Compared {
             self.is_proved |= source.is_some() && theirs.is_some();
             return None;
         }
-        let words = |record: Option<&Record>| record.map_or_else(|| NO_RECORD.to_owned(), describe);
+        let message =
+            |record: Option<&Record>| record.map_or_else(|| NO_RECORD.to_owned(), describe);
         let writer = destination.as_ref().or_else(|| self.destination.front());
         Some(AlignFailure::Differs {
             offset,
-            source_has: words(source),
-            destination_has: words(theirs),
+            source_has: message(source),
+            destination_has: message(theirs),
             producer_id: writer.map_or(ProducerId::NONE, |(_, producer_id)| *producer_id),
         })
     }

@@ -1,4 +1,4 @@
-//! Where the logs of many partitions start and end, each asked at its leader. Must not compare them.
+//! Where the logs of many partitions start and end, each read at its leader. Must not compare them.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -25,7 +25,7 @@ pub struct Ends {
     pub last_stable: i64,
 }
 
-/// The ends of every partition, or a message why they are unknown. Retries errors that may pass, for as long as the patience
+/// The ends of every partition, or a message why they are unknown. Retries retriable errors, for as long as the patience
 /// of `options`.
 pub async fn read_ends(
     cluster: &Cluster,
@@ -64,15 +64,15 @@ pub async fn read_ends(
         let pause = backoff.pause(rounds, random());
         rounds = rounds.saturating_add(1);
         if failed.is_empty() || Instant::now() + pause >= deadline {
-            settled.extend(failed.into_iter().map(|(tp, words)| (tp, Err(words))));
+            settled.extend(failed.into_iter().map(|(tp, message)| (tp, Err(message))));
             return settled;
         }
         sleep(pause).await;
         let topics = failed.iter().map(|(tp, _)| Arc::clone(&tp.topic)).collect();
         if let Err(error) = cluster.refresh(Topics::Named(topics)).await {
-            let words = chain(&error).to_string();
+            let message = chain(&error).to_string();
             for (_, reason) in &mut failed {
-                reason.clone_from(&words);
+                reason.clone_from(&message);
             }
         }
         open = failed.into_iter().map(|(tp, _)| tp).collect();
@@ -101,10 +101,10 @@ async fn list_ends(
         OffsetKind::HighWatermark,
         OffsetKind::LastStable,
     ] {
-        let answers = list_offsets(&connection, kind, parts, options.request_timeout).await;
-        for (tp, answer) in answers.map_err(|error| chain(&error).to_string())? {
+        let responses = list_offsets(&connection, kind, parts, options.request_timeout).await;
+        for (tp, response) in responses.map_err(|error| chain(&error).to_string())? {
             let entry = ends.entry(tp).or_insert_with(|| Ok(Ends::default()));
-            match (&mut *entry, answer) {
+            match (&mut *entry, response) {
                 (Ok(ends), Ok(listed)) => {
                     let field = match kind {
                         OffsetKind::LogStart => &mut ends.log_start,

@@ -34,7 +34,7 @@ impl BothTopics<'_> {
         let place = usize::try_from(partition.partition).ok();
         let own = place.and_then(|place| shared.get(place).copied());
         let own = own.unwrap_or_default();
-        let question = Question {
+        let request = Question {
             source: self.source.clone(),
             destination: self.destination.clone(),
             partition: partition.clone(),
@@ -50,6 +50,6 @@ impl BothTopics<'_> {
             stops: false,
             timeout,
         };
-        Box::pin(align(question)).await
+        Box::pin(align(request)).await
     }
 }

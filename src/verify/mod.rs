@@ -35,7 +35,7 @@ use crate::domain::types::{TopicId, TopicPartition};
 use crate::kafka::admin::{AdminError, describe_configs};
 use crate::kafka::cluster::{Cluster, ClusterError, Lane, Metadata, TopicMetadata, Topics};
 
-/// Topics whose configs one request asks for.
+/// Topics whose configs one request describes.
 const CONFIGS_AT_ONCE: usize = 200;
 
 /// How to compare.
@@ -45,9 +45,9 @@ pub struct VerifyOptions {
     pub last: Option<i64>,
     /// Partitions that are compared at the same time.
     pub parallel: usize,
-    /// Bytes to ask for in one answer.
+    /// The most bytes in one response.
     pub fetch_bytes: i32,
-    /// How long one answer may take.
+    /// How long one response may take.
     pub request_timeout: Duration,
     /// How long a partition may make no progress, across leader moves and lost connections.
     pub patience: Duration,
@@ -254,18 +254,15 @@ fn only_in(here: &Named<'_>, there: &Named<'_>) -> Vec<Arc<str>> {
 }
 
 fn partitions_of(topics: &Named<'_>, names: &[Arc<str>]) -> Vec<TopicPartition> {
-    let with_partitions = |name: &Arc<str>| {
-        let topic = Arc::clone(name);
-        let partitions = topics.get(name).map(|topic| topic.partitions.keys());
-        partitions
+    let mut all = Vec::new();
+    for name in names {
+        let indexes = topics
+            .get(name)
             .into_iter()
-            .flatten()
-            .map(move |partition| TopicPartition {
-                topic: Arc::clone(&topic),
-                partition: *partition,
-            })
-    };
-    names.iter().flat_map(with_partitions).collect()
+            .flat_map(|topic| topic.partitions.keys());
+        all.extend(indexes.map(|index| TopicPartition::new(name, *index)));
+    }
+    all
 }
 
 type EndsByPartition = HashMap<TopicPartition, Result<Ends, String>>;
@@ -329,10 +326,10 @@ async fn add_compacted(
 ) -> Result<(), String> {
     let connection = cluster.any(Lane::Control).await;
     let connection = connection.map_err(|error| chain(&error).to_string())?;
-    let answers = describe_configs(&connection, names, options.request_timeout).await;
-    let answers = answers.map_err(|error| chain(&AdminError::from(error)).to_string())?;
+    let responses = describe_configs(&connection, names, options.request_timeout).await;
+    let responses = responses.map_err(|error| chain(&AdminError::from(error)).to_string())?;
     let mut refused = None;
-    for (topic, configs) in answers {
+    for (topic, configs) in responses {
         match configs {
             Ok(configs) => {
                 let policy = configs.get("cleanup.policy");

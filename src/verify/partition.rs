@@ -1,4 +1,4 @@
-//! Compares one partition of two clusters, record by record. Must hold no more than one answer and one batch of each side in memory.
+//! Compares one partition of two clusters, record by record. Must hold no more than one response and one batch of each side in memory.
 
 use super::ends::Ends;
 use super::pass::{Counted, MISSING, Pass, SURPLUS, Unread};
@@ -27,7 +27,7 @@ pub(super) struct Job {
     pub(super) destination_ends: Ends,
 }
 
-/// What to compare, and what the ends of the logs already show.
+/// The range to compare, and the differences that the ends of the logs already show.
 #[derive(Debug, PartialEq, Eq)]
 struct Plan {
     range: LogRange,
@@ -201,8 +201,8 @@ impl Job {
         } else if let Some(starts) = plan.late_start {
             difference = Some(Difference {
                 offset: report.source.map(|range| {
-                    let asked = self.sample.map_or(range.start, |sample| sample.start);
-                    range.start.max(asked)
+                    let requested = self.sample.map_or(range.start, |sample| sample.start);
+                    range.start.max(requested)
                 }),
                 reason: format!("the destination's log starts at {starts} only"),
                 ..Difference::default()
@@ -316,13 +316,13 @@ impl Job {
                 .map(|record| (record, producer_id));
         }
         let nothing = "nothing, and no later record of the key".to_owned();
-        let words = found.as_ref().map(|(record, _)| describe(record));
+        let message = found.as_ref().map(|(record, _)| describe(record));
         let producer_id = found.as_ref().map(|(_, producer_id)| *producer_id);
         Ok(Some(match lacks {
             Side::Destination => Difference {
                 offset: Some(offset),
                 reason: MISSING.to_owned(),
-                source: words,
+                source: message,
                 destination: Some(nothing),
                 ..Difference::default()
             },
@@ -330,7 +330,7 @@ impl Job {
                 offset: Some(offset),
                 reason: SURPLUS.to_owned(),
                 source: Some(nothing),
-                destination: words,
+                destination: message,
                 destination_producer_id: producer_id,
                 only_at_destination: true,
             },
@@ -389,7 +389,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_ends_say_what_can_be_compared() {
+    fn the_ends_limit_the_compared_range() {
         let range = |start, end| LogRange { start, end };
         // Source, destination, last; range, lag, late start, ahead.
         for (source, destination, last, wanted) in [

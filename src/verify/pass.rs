@@ -35,7 +35,7 @@ impl Unread {
     }
 }
 
-/// What one attempt has added to the progress. A drop without `keep` takes it back.
+/// The progress of one attempt. A drop without `keep` takes it back.
 pub(super) struct Counted<'a> {
     progress: &'a Progress,
     offsets: u64,
@@ -162,8 +162,8 @@ impl Stream {
         }
     }
 
-    /// Describes for a person what is at `offset`, if the expected record is missing.
-    fn words(&self, offset: i64) -> String {
+    /// Describes for an operator what is at `offset`, if the expected record is missing.
+    fn message(&self, offset: i64) -> String {
         let is_control = |range: &LogRange| (range.start..range.end).contains(&offset);
         let here = if self.controls.iter().any(is_control) {
             "a control record, which no consumer gets"
@@ -223,13 +223,13 @@ impl Pass {
                 self.records = self.records.saturating_add(u64::from(compared));
                 continue;
             };
-            let words = |record: Option<&Record>, stream: &Stream| {
-                Some(record.map_or_else(|| stream.words(offset), describe))
+            let message = |record: Option<&Record>, stream: &Stream| {
+                Some(record.map_or_else(|| stream.message(offset), describe))
             };
             return Ok(Some(Difference {
                 offset: Some(offset),
-                source: words(theirs.as_ref(), source),
-                destination: words(ours.as_ref(), destination),
+                source: message(theirs.as_ref(), source),
+                destination: message(ours.as_ref(), destination),
                 destination_producer_id: ours.map(|_| destination.producer_id),
                 only_at_destination: mismatch == Mismatch::Only(Side::Destination),
                 reason: match mismatch {

@@ -1,4 +1,4 @@
-//! What a comparison found, as values. Must not know how it is shown.
+//! The results of a comparison, as values. Must not know how it is shown.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,11 +19,11 @@ pub struct LogRange {
 pub struct Difference {
     /// The offset; `None` if the difference concerns the whole partition.
     pub offset: Option<i64>,
-    /// What is different, in words.
+    /// What is different, as text.
     pub reason: String,
-    /// What the source has there, in words.
+    /// What the source has there, as text.
     pub source: Option<String>,
-    /// What the destination has there, in words.
+    /// What the destination has there, as text.
     pub destination: Option<String>,
     /// The producer of the destination's batch, if there is a batch.
     pub destination_producer_id: Option<ProducerId>,
@@ -104,7 +104,7 @@ pub struct VerifyReport {
     pub missing_topics: Vec<Arc<str>>,
     /// Topics that only the destination has. They are no difference, because nothing says that they are mirrored.
     pub only_at_destination: Vec<Arc<str>>,
-    /// What the comparison had to assume.
+    /// The assumptions of the comparison.
     pub notes: Vec<String>,
     /// How long it took.
     pub duration: Duration,

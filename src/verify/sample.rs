@@ -5,7 +5,7 @@ use std::sync::Arc;
 use super::partition::Job;
 use super::report::{LogRange, Outcome, PartitionReport};
 use super::sides::{Sides, both_ends};
-use super::{Progress, VerifyOptions, compacted_topics};
+use super::{BothTopics, VerifyOptions, compacted_topics};
 use crate::domain::records::align::Shared;
 use crate::domain::types::{TopicId, TopicPartition};
 use crate::kafka::cluster::Cluster;
@@ -37,15 +37,13 @@ impl Sample {
 
     /// Like [`Sample::compare`], for a destination that may have been an ordinary topic before.
     pub(crate) async fn compare_with_history(self, shared: Shared) -> PartitionReport {
-        let sides = Sides {
-            source: self.source,
-            destination: self.destination,
-            partition: self.partition,
+        let both = BothTopics {
+            source: &self.source,
+            destination: &self.destination,
             source_id: self.source_topic_id,
             destination_id: self.destination_topic_id,
-            options: self.options,
-            progress: Arc::new(Progress::default()),
         };
+        let sides = both.sides(&self.partition, self.options);
         let (source_ends, destination_ends) = match both_ends(&sides).await {
             Ok(ends) => ends,
             Err(reason) => {

@@ -64,10 +64,10 @@ pub(super) async fn both_ends(sides: &Sides) -> Result<(Ends, Ends), String> {
 }
 
 pub(super) async fn ends_of(cluster: &Cluster, sides: &Sides) -> Result<Ends, String> {
-    let asked = [sides.partition.clone()];
-    let mut found = read_ends(cluster, &asked, &sides.options).await;
-    let answer = found.remove(&sides.partition);
-    answer
+    let requested = [sides.partition.clone()];
+    let mut found = read_ends(cluster, &requested, &sides.options).await;
+    let response = found.remove(&sides.partition);
+    response
         .unwrap_or_else(|| Err("no answer".to_owned()))
         .map_err(|reason| format!("{}: {reason}", cluster.side()))
 }

@@ -99,7 +99,7 @@ impl BothTopics<'_> {
         Ok(logs(&sides, shared).await?.own_from().await?)
     }
 
-    fn sides(self, partition: &TopicPartition, options: VerifyOptions) -> Sides {
+    pub(super) fn sides(self, partition: &TopicPartition, options: VerifyOptions) -> Sides {
         Sides {
             source: self.source.clone(),
             destination: self.destination.clone(),
@@ -197,8 +197,8 @@ async fn is_compacted(sides: &Sides) -> Result<bool, NoSurplus> {
     let topics = [Arc::clone(&sides.partition.topic)];
     let mut compacted = BTreeSet::new();
     for cluster in [&sides.source, &sides.destination] {
-        let asked = add_compacted(cluster, &topics, &sides.options, &mut compacted).await;
-        asked.map_err(|error| {
+        let requested = add_compacted(cluster, &topics, &sides.options, &mut compacted).await;
+        requested.map_err(|error| {
             let side = cluster.side();
             NoSurplus(format!(
                 "the {side} does not say whether the topic is compacted: {error}"

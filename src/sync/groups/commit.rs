@@ -6,7 +6,7 @@ use std::sync::Arc;
 use futures::{StreamExt, stream};
 
 use super::offsets::{COMMITS_AT_ONCE, Here, Offsets, OurOffsets};
-use super::tally::Tally;
+use super::stats::RoundStats;
 use crate::kafka::cluster::Side;
 use crate::kafka::group_offsets::{commit_at, refuses_for_members};
 use crate::sync::context::MirrorContext;
@@ -19,7 +19,7 @@ pub(super) async fn commit(
     here: &BTreeMap<Arc<str>, Here>,
     shares: &BTreeSet<Arc<str>>,
     ours: &mut OurOffsets,
-    tally: &mut Tally,
+    stats: &mut RoundStats,
 ) {
     let commits = commits.into_iter();
     let commits: Vec<_> = commits
@@ -27,29 +27,29 @@ pub(super) async fn commit(
         .collect();
     let sent = stream::iter(commits).map(|(broker, group, offsets)| async move {
         let (at, is_share) = ((&context.destination, broker), shares.contains(&group));
-        let answers = commit_at(at, &group, is_share, &offsets, context.request_timeout).await;
-        (group, answers)
+        let responses = commit_at(at, &group, is_share, &offsets, context.request_timeout).await;
+        (group, responses)
     });
     let outcomes: Vec<_> = sent.buffer_unordered(COMMITS_AT_ONCE).collect().await;
     for (group, outcome) in outcomes {
-        let answers = outcome.unwrap_or_else(|error| {
-            tally.unreached(&format!("commit for group {group}"), &error);
+        let responses = outcome.unwrap_or_else(|error| {
+            stats.unreached(&format!("commit for group {group}"), &error);
             Vec::new()
         });
         let mut is_active = false;
-        for (name, code) in answers {
+        for (name, code) in responses {
             match code {
                 ErrorCode::NONE => {
-                    tally.committed += 1;
+                    stats.committed += 1;
                     ours.taken(&group, &name);
                 }
                 code if refuses_for_members(code) => is_active = true,
                 code => {
                     let what = format!("commit for group {group}, {name}");
-                    tally.of_group(Side::Destination, &group, &what, code);
+                    stats.of_group(Side::Destination, &group, &what, code);
                 }
             }
         }
-        tally.active += u64::from(is_active);
+        stats.active += u64::from(is_active);
     }
 }

@@ -1,5 +1,5 @@
 //! Takes over the commits that the destination has from before a copy: after a truncation, and on the way back. Moves a group back if
-//! it has read records that the log does not have any more. Must not ask the source, nor apply the filter of groups: every group of the
+//! it has read records that the log does not have any more. Must not read the source, nor apply the filter of groups: every group of the
 //! destination would skip records.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -11,7 +11,7 @@ use tracing::{info, warn};
 use super::offsets::{COMMITS_AT_ONCE, Offsets, by_topic};
 use super::read::read_all;
 use super::records::{Change, Recorded};
-use super::tally::Tally;
+use super::stats::RoundStats;
 use crate::coordinator::Unavailable;
 use crate::domain::state_topic::group_records::{
     Ends, GroupKey, GroupRecords, GroupValue, OwnCommits, all_commits, commits_key,
@@ -36,7 +36,7 @@ struct Group {
 /// The groups of the destination.
 struct Groups {
     found: BTreeMap<Arc<str>, Group>,
-    /// False if a broker or a group has not answered.
+    /// False if a broker or a group has not responded.
     is_complete: bool,
 }
 
@@ -66,7 +66,7 @@ pub(super) fn due(context: &MirrorContext, records: &GroupRecords) -> BTreeMap<A
 pub(super) async fn take_over(
     context: &MirrorContext,
     records: &mut Recorded,
-    tally: &mut Tally,
+    stats: &mut RoundStats,
 ) -> Result<bool, Unavailable> {
     let topics = due(context, &records.all);
     let waiting: BTreeSet<Arc<str>> = (limited(context, &records.all).into_iter())
@@ -76,10 +76,10 @@ pub(super) async fn take_over(
         return Ok(false);
     }
     let wanted = |group: &str| !topics.is_empty() || waiting.contains(group);
-    let groups = read(context, wanted, tally).await;
+    let groups = read(context, wanted, stats).await;
     let inherited = inherit(&records.all, &topics, &groups);
     records.write(inherited).await?;
-    let moved = move_back(context, &records.all, &groups, tally).await;
+    let moved = move_back(context, &records.all, &groups, stats).await;
     records.write(moved).await?;
     Ok(true)
 }
@@ -99,34 +99,34 @@ fn limited(
 async fn read(
     context: &MirrorContext,
     wanted: impl Fn(&str) -> bool + Send + Sync,
-    tally: &mut Tally,
+    stats: &mut RoundStats,
 ) -> Groups {
-    let answers = read_all(&context.destination, wanted, context.request_timeout).await;
-    let has_brokers = !answers.is_empty();
-    let (mut found, failed) = (BTreeMap::new(), tally.failed);
-    for (broker, answer) in answers {
-        let answer = answer.unwrap_or_else(|error| {
-            tally.unreached(&format!("groups of destination broker {broker}"), &error);
+    let responses = read_all(&context.destination, wanted, context.request_timeout).await;
+    let has_brokers = !responses.is_empty();
+    let (mut found, failed) = (BTreeMap::new(), stats.failed);
+    for (broker, response) in responses {
+        let response = response.unwrap_or_else(|error| {
+            stats.unreached(&format!("groups of destination broker {broker}"), &error);
             Default::default()
         });
-        for (name, offsets) in answer.offsets {
+        for (name, offsets) in response.offsets {
             match offsets {
                 Ok(offsets) => {
                     let group = Group {
                         coordinator: broker,
-                        is_share: answer.shares.contains(&name),
+                        is_share: response.shares.contains(&name),
                         offsets,
                     };
                     found.insert(name, group);
                 }
                 Err(code) => {
                     let what = format!("group {name} at the destination");
-                    tally.of_group(Side::Destination, &name, &what, code);
+                    stats.of_group(Side::Destination, &name, &what, code);
                 }
             }
         }
     }
-    let is_complete = has_brokers && tally.failed == failed;
+    let is_complete = has_brokers && stats.failed == failed;
     Groups { found, is_complete }
 }
 
@@ -161,10 +161,7 @@ fn inherit(
 /// The commits that move a group back to its limits in a topic.
 fn commits(group: &Group, topic: &Arc<str>, limits: &Ends) -> Offsets {
     let commits = limits.iter().filter_map(|(partition, limit)| {
-        let name = TopicPartition {
-            topic: Arc::clone(topic),
-            partition: *partition,
-        };
+        let name = TopicPartition::new(topic, *partition);
         let found = group.offsets.get(&name)?.offset;
         let commit = Committed {
             offset: found.min(*limit),
@@ -180,7 +177,7 @@ async fn move_back(
     context: &MirrorContext,
     records: &GroupRecords,
     groups: &Groups,
-    tally: &mut Tally,
+    stats: &mut RoundStats,
 ) -> Vec<Change> {
     let known = limited(context, records)
         .into_iter()
@@ -192,13 +189,14 @@ async fn move_back(
         };
         let commits = commits(group, &topic, &own.limits);
         let at = (&context.destination, group.coordinator);
-        let answers = commit_at(at, &name, group.is_share, &commits, context.request_timeout).await;
-        (topic, name, own, commits, answers)
+        let responses =
+            commit_at(at, &name, group.is_share, &commits, context.request_timeout).await;
+        (topic, name, own, commits, responses)
     });
     let outcomes: Vec<_> = sent.buffered(COMMITS_AT_ONCE).collect().await;
     let mut changes = Vec::new();
-    for (topic, group, mut own, commits, answers) in outcomes {
-        if is_settled(context, &group, &commits, answers, tally) {
+    for (topic, group, mut own, commits, responses) in outcomes {
+        if is_settled(context, &group, &commits, responses, stats) {
             own.limits.clear();
             changes.push((commits_key(&topic, &group), Some(GroupValue::Commits(own))));
         }
@@ -211,23 +209,23 @@ fn is_settled(
     context: &MirrorContext,
     group: &str,
     commits: &Offsets,
-    answers: Result<Vec<(TopicPartition, ErrorCode)>, GroupCallError>,
-    tally: &mut Tally,
+    responses: Result<Vec<(TopicPartition, ErrorCode)>, GroupCallError>,
+    stats: &mut RoundStats,
 ) -> bool {
-    let answers: BTreeMap<_, _> = match answers {
-        Ok(answers) => answers.into_iter().collect(),
+    let responses: BTreeMap<_, _> = match responses {
+        Ok(responses) => responses.into_iter().collect(),
         Err(error) => {
-            tally.unreached(&format!("commit for group {group}"), &error);
+            stats.unreached(&format!("commit for group {group}"), &error);
             return false;
         }
     };
     let mut is_settled = true;
     for (name, Committed { offset, .. }) in commits {
         let (mirror, topic, partition) = (&context.mirror, &name.topic, name.partition);
-        let code = answers.get(name).copied();
+        let code = responses.get(name).copied();
         let code = code.unwrap_or(ErrorCode::REQUEST_TIMED_OUT);
         if code.is_none() {
-            tally.committed += 1;
+            stats.committed += 1;
             info!(
                 %mirror, group, %topic, partition, offset,
                 "group moved back to the end of the common records: it reads the records of the source from there"
@@ -247,11 +245,11 @@ fn is_settled(
         }
         is_settled = false;
         if refuses_for_members(code) {
-            let words =
+            let message =
                 format!("{what} while it has members: stop its consumers at the destination");
-            tally.failed(words, false);
+            stats.failed(message, false);
         } else {
-            tally.of_group(Side::Destination, group, &what, code);
+            stats.of_group(Side::Destination, group, &what, code);
         }
     }
     is_settled

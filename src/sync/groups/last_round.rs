@@ -1,4 +1,4 @@
-//! Asks the loop that syncs groups for the last round of a stopped topic. Must not ask a cluster.
+//! Requests the last round of a stopped topic from the loop that syncs groups. Must not send a request.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,7 +13,7 @@ pub(super) const LAST_ROUND: Duration = Duration::from_secs(5);
 /// A topic that is being stopped, and the sender that reports the end of its last round.
 pub(super) type Wanted = (Arc<str>, oneshot::Sender<()>);
 
-/// Asks for a last round of a topic that is being stopped.
+/// Requests a last round of a topic that is being stopped.
 #[derive(Clone, Debug)]
 pub struct LastRound(mpsc::Sender<Wanted>);
 
@@ -24,16 +24,16 @@ impl LastRound {
         (Self(sender), receiver)
     }
 
-    /// Asks for a last round of this topic. Returns when the round is over, or after a few seconds.
+    /// Requests a last round of this topic. Returns when the round is over, or after a few seconds.
     pub async fn of(&self, topic: &Arc<str>) {
         let (done, wait) = oneshot::channel();
-        let asked = async {
+        let requested = async {
             if self.0.send((Arc::clone(topic), done)).await.is_ok() {
                 // If the loop has ended, no round will come.
                 wait.await.ok();
             }
         };
-        if timeout(LAST_ROUND, asked).await.is_err() {
+        if timeout(LAST_ROUND, requested).await.is_err() {
             warn!(
                 %topic, limit = ?LAST_ROUND,
                 "the last copy of group offsets has not ended in time: groups can continue at the offsets of an earlier round"
@@ -54,7 +54,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn who_waits_for_a_last_round_is_served_together_and_who_gave_up_is_not() {
+    fn waiting_requests_share_a_last_round_and_cancelled_requests_are_dropped() {
         let (sender, mut wanted) = mpsc::channel(16);
         let mut waits = Vec::new();
         for topic in ["a", "b", "c", "d"] {

@@ -13,7 +13,7 @@ mod offsets;
 mod read;
 pub(super) mod records;
 mod same_logs;
-mod tally;
+mod stats;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -30,8 +30,8 @@ use self::last_round::{LAST_ROUND, Wanted, waiting};
 use self::offsets::{Copies, Here, Offsets, OurOffsets};
 pub(super) use self::read::read_all;
 use self::records::Recorded;
-use self::same_logs::{Doubt, SameLogs};
-use self::tally::Tally;
+use self::same_logs::{Mismatch, SameLogs};
+use self::stats::RoundStats;
 use crate::config::NameFilter;
 use crate::coordinator::Unavailable;
 use crate::domain::failover::forecast::repeated;
@@ -57,7 +57,7 @@ const PROBE: Duration = Duration::from_millis(500);
 /// Pause before a last round is repeated, because a coordinator moves or loads.
 const LAST_ROUND_PAUSE: Duration = Duration::from_millis(200);
 
-/// Most tries of a last round in which a broker does not answer.
+/// Most tries of a last round in which a broker does not respond.
 const LAST_ROUND_TRIES: u32 = 4;
 
 /// Syncs the groups that fit `filter` every `interval` until the mirror stops.
@@ -91,7 +91,7 @@ async fn run_with(
         started_at: Instant::now(),
         swept_at: Instant::now(),
         shares: BTreeSet::new(),
-        said_others: false,
+        logged_others: false,
     };
     let mut next = Instant::now();
     loop {
@@ -153,14 +153,14 @@ struct Job {
     swept_at: Instant,
     /// The source's share groups, as the last round found them.
     shares: BTreeSet<Arc<str>>,
-    said_others: bool,
+    logged_others: bool,
 }
 
 impl Job {
     /// Waits until the next round is due, or until a topic has new inherited commits: its groups must go back at once.
     async fn wait(&mut self, until: Instant) {
         let MirrorContext { mirror, states, .. } = &self.context;
-        let (mut news, mut loaded) = (states.model().watch(), states.watch_loaded());
+        let (mut changes, mut loaded) = (states.model().watch(), states.watch_loaded());
         loop {
             let fits = |key: &GroupKey| {
                 matches!(key, GroupKey::Inherited { .. }) && states.coordinates(mirror)
@@ -175,13 +175,13 @@ impl Job {
             tokio::select! {
                 biased;
                 () = sleep_until(until) => return,
-                Ok(()) = news.changed() => {}
+                Ok(()) = changes.changed() => {}
                 Ok(()) = loaded.changed() => {}
             }
         }
     }
 
-    /// No later round repairs the last round of a topic, so it is repeated after an error that passes.
+    /// No later round repairs the last round of a topic, so it is repeated after a retriable error.
     async fn last_round(&mut self, scope: &Scope) {
         let mut unreached = 0_u32;
         while unreached < LAST_ROUND_TRIES && !self.is_source_silent(unreached > 0).await {
@@ -194,7 +194,7 @@ impl Job {
         }
     }
 
-    /// True if the source has not answered lately, and does not answer now. A failover must not wait for it.
+    /// True if the source has not responded lately, and does not respond now. A failover must not wait for it.
     async fn is_source_silent(&self, has_failed: bool) -> bool {
         let contact = &self.context.source_contact;
         let seen = contact.view();
@@ -207,7 +207,7 @@ impl Job {
                 .saturating_sub(self.started_at.elapsed())
                 .max(PROBE),
         };
-        let ask = async || {
+        let request = async || {
             self.context
                 .source
                 .refresh(Topics::Named(Vec::new()))
@@ -215,11 +215,12 @@ impl Job {
                 .is_ok()
         };
         // A single lost connection proves nothing.
-        let answers = timeout(limit, async { ask().await || ask().await }).await == Ok(true);
-        if answers {
+        let responses =
+            timeout(limit, async { request().await || request().await }).await == Ok(true);
+        if responses {
             contact.answered();
         }
-        !answers
+        !responses
     }
 
     /// Returns the outcome, or `None` if there was nothing to do.
@@ -231,20 +232,20 @@ impl Job {
             self.context.jobs.show_repeats(None);
             return None;
         }
-        let (begun, mut tally) = (Instant::now(), Tally::default());
-        match self.sync(scope, &mut tally).await {
+        let (begun, mut stats) = (Instant::now(), RoundStats::default());
+        match self.sync(scope, &mut stats).await {
             Ok(false) => return None,
             Ok(true) => {}
-            Err(reason) => tally.unanswered("records of groups in the state topic", &reason),
+            Err(reason) => stats.without_response("records of groups in the state topic", &reason),
         }
-        self.report(&tally, begun);
-        Some(tally.outcome())
+        self.report(&stats, begun);
+        Some(stats.outcome())
     }
 
     /// Returns false if there was nothing to do.
-    async fn sync(&mut self, scope: &Scope, tally: &mut Tally) -> Result<bool, Unavailable> {
+    async fn sync(&mut self, scope: &Scope, stats: &mut RoundStats) -> Result<bool, Unavailable> {
         let mut records = Recorded::read(&self.context).await?;
-        let took_over = inherited::take_over(&self.context, &mut records, tally).await?;
+        let took_over = inherited::take_over(&self.context, &mut records, stats).await?;
         let copies = self.copies(scope);
         if matches!(scope, Scope::All) {
             self.same_logs.retain(|name| copies.contains_key(name));
@@ -255,15 +256,15 @@ impl Job {
         if self.filter.is_none() || copies.is_empty() || !is_reachable {
             return Ok(took_over);
         }
-        let found = self.read_source(&copies, tally).await;
-        let here = self.read_destination(&found, tally).await;
+        let found = self.read_source(&copies, stats).await;
+        let here = self.read_destination(&found, stats).await;
         self.ours.load(&records.all, &found, &here);
         let mut pending = self.ours.differing(&found, &here);
         if !pending.is_empty() {
-            self.retain_mirrored(&mut pending, tally).await;
+            self.retain_mirrored(&mut pending, stats).await;
         }
-        let mut commits = self.wanted(scope, pending, &here, tally).await;
-        self.leave_active(&mut commits, &here, tally).await;
+        let mut commits = self.wanted(scope, pending, &here, stats).await;
+        self.leave_active(&mut commits, &here, stats).await;
         let none = Offsets::new();
         let changes = here.iter().flat_map(|(group, here)| {
             let commits = commits.get(group).unwrap_or(&none);
@@ -276,9 +277,9 @@ impl Job {
             offsets.retain(|name, _| still.get(name) == copies.get(name));
         }
         let (context, shares) = (&self.context, &self.shares);
-        commit(context, commits, &here, shares, &mut self.ours, tally).await;
-        if matches!(scope, Scope::All) && tally.failed == 0 {
-            self.context.jobs.show_repeats(Some(tally.repeats));
+        commit(context, commits, &here, shares, &mut self.ours, stats).await;
+        if matches!(scope, Scope::All) && stats.failed == 0 {
+            self.context.jobs.show_repeats(Some(stats.repeats));
         }
         Ok(true)
     }
@@ -309,7 +310,7 @@ impl Job {
         &self,
         brokers: impl Iterator<Item = BrokerId>,
     ) -> Vec<Result<BTreeMap<Arc<str>, bool>, GroupCallError>> {
-        let asked = brokers.map(|broker| async move {
+        let requested = brokers.map(|broker| async move {
             let connection = self
                 .context
                 .destination
@@ -321,7 +322,7 @@ impl Job {
                 .map(|group| (group.group_id.as_str().into(), has_members(group)))
                 .collect())
         });
-        join_all(asked).await
+        join_all(requested).await
     }
 
     fn copies(&self, scope: &Scope) -> Copies {
@@ -355,25 +356,25 @@ impl Job {
     async fn read_source(
         &mut self,
         copies: &Copies,
-        tally: &mut Tally,
+        stats: &mut RoundStats,
     ) -> BTreeMap<Arc<str>, Offsets> {
         let wanted =
             |group: &str| (self.filter.as_ref()).is_some_and(|filter| filter.matches(group));
-        let answers = read_all(&self.context.source, wanted, self.context.request_timeout).await;
+        let responses = read_all(&self.context.source, wanted, self.context.request_timeout).await;
         self.shares.clear();
         let mut found: BTreeMap<Arc<str>, Offsets> = BTreeMap::new();
-        for (broker, answer) in answers {
-            let answer = match answer {
-                Ok(answer) => answer,
+        for (broker, response) in responses {
+            let response = match response {
+                Ok(response) => response,
                 Err(error) => {
-                    tally.unreached(&format!("groups of source broker {}", broker.0), &error);
+                    stats.unreached(&format!("groups of source broker {}", broker.0), &error);
                     continue;
                 }
             };
-            tally.others += answer.others;
-            tally.unstable += answer.unstable;
-            self.shares.extend(answer.shares);
-            for (group, offsets) in answer.offsets {
+            stats.others += response.others;
+            stats.unstable += response.unstable;
+            self.shares.extend(response.shares);
+            for (group, offsets) in response.offsets {
                 match offsets {
                     Ok(mut offsets) => {
                         offsets.retain(|name, _| copies.contains_key(name));
@@ -384,21 +385,25 @@ impl Job {
                     }
                     Err(code) => {
                         let what = format!("group {group} at the source");
-                        tally.of_group(Side::Source, &group, &what, code);
+                        stats.of_group(Side::Source, &group, &what, code);
                     }
                 }
             }
         }
-        tally.groups = found.len();
+        stats.groups = found.len();
         found
     }
 
     /// Drops offsets of a topic that was replaced: at either cluster, another topic may have its name by now. Drops all offsets if a
-    /// cluster does not answer.
-    async fn retain_mirrored(&self, pending: &mut BTreeMap<Arc<str>, Offsets>, tally: &mut Tally) {
+    /// cluster does not respond.
+    async fn retain_mirrored(
+        &self,
+        pending: &mut BTreeMap<Arc<str>, Offsets>,
+        stats: &mut RoundStats,
+    ) {
         let known = self.context.states.model().topics(&self.context.mirror);
         let names = pending.values().flat_map(BTreeMap::keys);
-        let asked = names.map(|name| {
+        let requested = names.map(|name| {
             let topic = known.get(&name.topic);
             let ids = topic.map(|topic| (topic.source_topic_id, topic.destination_topic_id));
             (Arc::clone(&name.topic), ids.unwrap_or_default())
@@ -406,11 +411,11 @@ impl Job {
         let same = unchanged(
             &self.context.source,
             &self.context.destination,
-            &asked.collect(),
+            &requested.collect(),
         )
         .await;
         let same = same.unwrap_or_else(|error| {
-            tally.unanswered("topics of both clusters", &error);
+            stats.without_response("topics of both clusters", &error);
             BTreeSet::new()
         });
         pending.retain(|_, offsets| {
@@ -419,12 +424,12 @@ impl Job {
         });
     }
 
-    /// Committed offsets of these groups at the destination. A group whose coordinator does not answer is left out: it waits for
+    /// Committed offsets of these groups at the destination. A group whose coordinator does not respond is left out: it waits for
     /// the next round.
     async fn read_destination(
         &self,
         found: &BTreeMap<Arc<str>, Offsets>,
-        tally: &mut Tally,
+        stats: &mut RoundStats,
     ) -> BTreeMap<Arc<str>, Here> {
         let mut here = BTreeMap::new();
         if found.is_empty() {
@@ -435,7 +440,7 @@ impl Job {
         let places = match coordinators(&self.context.destination, &groups, limit).await {
             Ok(places) => places,
             Err(error) => {
-                tally.unreached("coordinators of groups", &error);
+                stats.unreached("coordinators of groups", &error);
                 return here;
             }
         };
@@ -445,7 +450,7 @@ impl Job {
                 Ok(broker) => by_broker.entry(broker).or_default().push(group),
                 Err(code) => {
                     let what = format!("coordinator of group {group} at the destination");
-                    tally.of_group(Side::Destination, &group, &what, code);
+                    stats.of_group(Side::Destination, &group, &what, code);
                 }
             }
         }
@@ -453,16 +458,16 @@ impl Job {
         let reads = by_broker.iter().map(|(broker, groups)| {
             read_offsets_at(&self.context.destination, *broker, groups, is_share, limit)
         });
-        for (broker, answer) in by_broker.keys().zip(join_all(reads).await) {
-            let answer = match answer {
-                Ok(answer) => answer,
+        for (broker, response) in by_broker.keys().zip(join_all(reads).await) {
+            let response = match response {
+                Ok(response) => response,
                 Err(error) => {
                     let what = format!("groups of destination broker {broker}");
-                    tally.unreached(&what, &error);
+                    stats.unreached(&what, &error);
                     continue;
                 }
             };
-            for (group, offsets) in answer {
+            for (group, offsets) in response {
                 match offsets {
                     Ok(offsets) => {
                         let found = Here {
@@ -473,7 +478,7 @@ impl Job {
                     }
                     Err(code) => {
                         let what = format!("group {group} at the destination");
-                        tally.of_group(Side::Destination, &group, &what, code);
+                        stats.of_group(Side::Destination, &group, &what, code);
                     }
                 }
             }
@@ -497,7 +502,7 @@ impl Job {
         scope: &Scope,
         pending: BTreeMap<Arc<str>, Offsets>,
         here: &BTreeMap<Arc<str>, Here>,
-        tally: &mut Tally,
+        stats: &mut RoundStats,
     ) -> BTreeMap<Arc<str>, Offsets> {
         let names: BTreeSet<&TopicPartition> = pending.values().flat_map(BTreeMap::keys).collect();
         let limit = self.context.request_timeout;
@@ -505,7 +510,7 @@ impl Job {
             logs(&self.context.destination, names.into_iter().cloned(), limit).await;
         for (leader, error) in silent {
             let what = format!("ends of logs at destination broker {}", leader.0);
-            tally.unreached(&what, &error);
+            stats.unreached(&what, &error);
         }
         // The clients of a stopped topic can have written and read records already.
         let mut of_clients = Logs::new();
@@ -527,8 +532,8 @@ impl Job {
                 found.is_none_or(|(log, offset)| !log.contains(&offset))
             });
             let (wanted, ahead) = self.ours.wanted(&group, &offsets, &here.offsets, &logs);
-            tally.ahead += ahead;
-            tally.repeats = (tally.repeats).saturating_add(repeats(&offsets, &here.offsets, &logs));
+            stats.ahead += ahead;
+            stats.repeats = (stats.repeats).saturating_add(repeats(&offsets, &here.offsets, &logs));
             for (name, commit) in &wanted {
                 if offset_here(&group, name) != Some(commit.offset) {
                     changed.extend(logs.get(name).map(|log| (name.clone(), log.clone())));
@@ -536,18 +541,18 @@ impl Job {
             }
             commits.insert(group, wanted);
         }
-        let doubts = self.same_logs.doubts(&self.context, changed).await;
+        let mismatches = self.same_logs.mismatches(&self.context, changed).await;
         commits.retain(|group, offsets| {
-            offsets.retain(|name, commit| match doubts.get(name) {
+            offsets.retain(|name, commit| match mismatches.get(name) {
                 None => true,
-                Some(Doubt::Differs) => false,
-                Some(Doubt::Unknown) => {
+                Some(Mismatch::Differs) => false,
+                Some(Mismatch::Unknown) => {
                     let rises = offset_here(group, name).is_some_and(|at| at < commit.offset);
                     if rises {
-                        let words = format!(
+                        let message = format!(
                             "{name}: the last record of the copy cannot be read at both clusters"
                         );
-                        tally.failed(words, true);
+                        stats.failed(message, true);
                     }
                     !rises
                 }
@@ -563,28 +568,28 @@ impl Job {
         &self,
         commits: &mut BTreeMap<Arc<str>, Offsets>,
         here: &BTreeMap<Arc<str>, Here>,
-        tally: &mut Tally,
+        stats: &mut RoundStats,
     ) {
         let brokers = commits.keys().filter_map(|group| here.get(group));
         let brokers: BTreeSet<BrokerId> = brokers.map(|here| here.coordinator).collect();
         let listed = self.list_destination(brokers.into_iter()).await;
         for (group, has_members) in listed.into_iter().flatten().flatten() {
             if has_members && commits.remove(&group).is_some() {
-                tally.active += 1;
+                stats.active += 1;
             }
         }
     }
 
-    fn report(&mut self, tally: &Tally, begun: Instant) {
+    fn report(&mut self, stats: &RoundStats, begun: Instant) {
         let mirror = &self.context.mirror;
         debug!(
-            %mirror, groups = tally.groups, committed = tally.committed, active = tally.active, ahead = tally.ahead,
-            unstable = tally.unstable, failed = tally.failed, took = ?begun.elapsed(), "group offsets synced"
+            %mirror, groups = stats.groups, committed = stats.committed, active = stats.active, ahead = stats.ahead,
+            unstable = stats.unstable, failed = stats.failed, took = ?begun.elapsed(), "group offsets synced"
         );
-        if tally.others > 0 && !self.said_others {
-            self.said_others = true;
+        if stats.others > 0 && !self.logged_others {
+            self.logged_others = true;
             info!(
-                %mirror, groups = tally.others,
+                %mirror, groups = stats.others,
                 "truemirror does not copy the offsets of groups that are not consumer groups, share groups or streams groups"
             );
         }
@@ -593,21 +598,21 @@ impl Job {
         metrics
             .groups
             .with_label_values(&of_mirror)
-            .set(i64::try_from(tally.groups).unwrap_or(i64::MAX));
+            .set(i64::try_from(stats.groups).unwrap_or(i64::MAX));
         metrics
             .group_offsets_committed
             .with_label_values(&of_mirror)
-            .inc_by(tally.committed);
+            .inc_by(stats.committed);
         for (reason, count) in [
-            ("active", tally.active),
-            ("unstable", tally.unstable),
-            ("ahead", tally.ahead),
+            ("active", stats.active),
+            ("unstable", stats.unstable),
+            ("ahead", stats.ahead),
         ] {
             metrics
                 .group_offsets_skipped
                 .with_label_values(&[mirror, reason])
                 .inc_by(count);
         }
-        (self.context.jobs).ended(JobName::Groups, begun, tally.outcome());
+        (self.context.jobs).ended(JobName::Groups, begun, stats.outcome());
     }
 }

@@ -1,5 +1,5 @@
 //! Compares the offsets that the source's groups have committed at both clusters. Says which offsets to check, which to commit, and
-//! which records must precede the commits. Must not ask a cluster. Must not decide about one offset: `domain::groups` does.
+//! which records must precede the commits. Must not send a request. Must not decide about one offset: `domain::groups` does.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -20,7 +20,7 @@ use crate::kafka::group_offsets::{Committed, Logs};
 /// (`offsets.retention.minutes`).
 const RENEWED_AFTER: Duration = Duration::from_secs(3_600);
 
-/// Commits in flight at the same time. A broker answers a commit only after its replication.
+/// Commits in flight at the same time. A broker responds to a commit only after its replication.
 pub(super) const COMMITS_AT_ONCE: usize = 32;
 
 /// The committed offsets of one group.
@@ -281,7 +281,7 @@ mod tests {
     }
 
     #[test]
-    fn what_has_not_changed_is_committed_once_wherever_the_log_begins_and_ends() {
+    fn an_unchanged_offset_is_committed_once_wherever_the_log_begins_and_ends() {
         for (source, log, committed) in [(50, (0, 100), 50), (10, (40, 100), 40), (90, (0, 70), 70)]
         {
             let mut mirror = Mirror::new();
@@ -293,7 +293,7 @@ mod tests {
     }
 
     #[test]
-    fn what_the_destination_forgot_is_committed_again_wherever_its_log_ends() {
+    fn an_expired_offset_is_committed_again_wherever_the_log_ends() {
         for (log, committed) in [((0, 100), 50), ((0, 30), 30)] {
             let mut mirror = Mirror::new();
             for lost in [Offsets::new(), at(7), Offsets::new()] {
@@ -307,11 +307,11 @@ mod tests {
     #[test]
     fn new_metadata_is_copied_beside_the_offset_that_it_was_written_for() {
         let mut mirror = Mirror::new();
-        let mut next = |words, log| {
-            let committed = mirror.round_with(&with(42, words), log)?;
+        let mut next = |message, log| {
+            let committed = mirror.round_with(&with(42, message), log)?;
             Some((committed.offset, committed.metadata.to_string()))
         };
-        let copied = |offset, words: &str| Some((offset, words.to_owned()));
+        let copied = |offset, message: &str| Some((offset, message.to_owned()));
         assert_eq!(next("a", (0, 20)), copied(20, ""));
         assert_eq!(next("a", (0, 20)), None);
         assert_eq!(next("a", (0, 100)), copied(42, "a"));

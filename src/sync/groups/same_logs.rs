@@ -23,10 +23,10 @@ const AT_ONCE: usize = 16;
 
 /// The result of a comparison that has not found both logs equal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Doubt {
+pub(super) enum Mismatch {
     /// The source has lost the last record of the copy.
     Differs,
-    /// A cluster has not answered in time.
+    /// A cluster has not responded in time.
     Unknown,
 }
 
@@ -37,11 +37,11 @@ pub(super) struct SameLogs(BTreeMap<TopicPartition, LeaderEpoch>);
 impl SameLogs {
     /// Compares the ends of these copies with the source, once for each leader epoch. The source's metadata must be newer than the
     /// offsets of its groups.
-    pub(super) async fn doubts(
+    pub(super) async fn mismatches(
         &mut self,
         context: &MirrorContext,
         copies: Logs,
-    ) -> BTreeMap<TopicPartition, Doubt> {
+    ) -> BTreeMap<TopicPartition, Mismatch> {
         let (source, destination) = (&context.source, &context.destination);
         let until = Instant::now() + ROUND_TIMEOUT;
         let new = copies.into_iter().filter_map(|(name, log)| {
@@ -52,25 +52,25 @@ impl SameLogs {
         let compared = stream::iter(new.collect::<Vec<_>>()).map(|(name, log, epoch)| async move {
             let range = *log.start()..*log.end();
             let found = is_at_source(source, destination, &name, range, PARTITION_TIMEOUT);
-            let doubt = match timeout_at(until, Box::pin(found)).await {
-                Ok(Ok(is_same)) => (!is_same).then_some(Doubt::Differs),
+            let mismatch = match timeout_at(until, Box::pin(found)).await {
+                Ok(Ok(is_same)) => (!is_same).then_some(Mismatch::Differs),
                 Ok(Err(error)) => {
                     debug!(partition = %name, error = %chain(&error), "last record of the copy not compared");
-                    Some(Doubt::Unknown)
+                    Some(Mismatch::Unknown)
                 }
-                Err(_) => Some(Doubt::Unknown),
+                Err(_) => Some(Mismatch::Unknown),
             };
-            (name, epoch, doubt)
+            (name, epoch, mismatch)
         });
         let compared: Vec<_> = compared.buffer_unordered(AT_ONCE).collect().await;
-        let mut doubts = BTreeMap::new();
-        for (name, epoch, doubt) in compared {
-            match doubt {
-                Some(doubt) => doubts.extend([(name, doubt)]),
+        let mut mismatches = BTreeMap::new();
+        for (name, epoch, mismatch) in compared {
+            match mismatch {
+                Some(mismatch) => mismatches.extend([(name, mismatch)]),
                 None => self.0.extend(epoch.map(|epoch| (name, epoch))),
             }
         }
-        doubts
+        mismatches
     }
 
     /// Forgets the partitions that do not fit.

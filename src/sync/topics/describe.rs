@@ -102,10 +102,10 @@ pub(super) async fn describe(
     topic: &Arc<str>,
     timeout: Duration,
 ) -> Result<Result<Configs, Refusal>, StepError> {
-    let answers = describe_configs(connection, std::slice::from_ref(topic), timeout).await?;
-    let mut answers = answers.into_iter();
-    let answer = answers.find(|(name, _)| name == topic);
-    let (_, configs) = answer.ok_or_else(|| {
+    let responses = describe_configs(connection, std::slice::from_ref(topic), timeout).await?;
+    let mut responses = responses.into_iter();
+    let response = responses.find(|(name, _)| name == topic);
+    let (_, configs) = response.ok_or_else(|| {
         StepError::Waiting("the answer to DescribeConfigs does not contain the topic".into())
     })?;
     Ok(configs)

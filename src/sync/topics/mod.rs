@@ -267,20 +267,15 @@ impl TopicReconciler {
                 topic.step_started(context, &work);
             }
             let entry = self.topics.get(&name).map(Topic::entry);
-            let shared = entry
-                .filter(|_| matches!(work, Work::Recreate))
-                .map(|entry| {
+            let shared = match (&work, entry) {
+                (Work::Recreate, Some(entry)) => {
                     let ids = (entry.source_topic_id, entry.destination_topic_id);
                     self.source_states
                         .history(context, &name, ids, entry.partitions)
-                });
-            let step = steps::start(
-                Arc::clone(context),
-                name,
-                work,
-                entry,
-                shared.unwrap_or_default(),
-            );
+                }
+                _ => Vec::new(),
+            };
+            let step = steps::start(Arc::clone(context), name, work, entry, shared);
             self.running.push(step);
         }
     }
@@ -305,7 +300,10 @@ impl TopicReconciler {
             let source = timeout(limit, context.source.refresh(Topics::All));
             let (source, destination) =
                 tokio::join!(source, context.destination.refresh(Topics::All));
-            let source = source.map_or(Err(ListingError::Silent), |listed| Ok(listed?));
+            let source = match source {
+                Ok(listed) => listed.map_err(Into::into),
+                Err(_) => Err(ListingError::Silent),
+            };
             Event::Listed(source, destination.map_err(Into::into))
         }));
     }

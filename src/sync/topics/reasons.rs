@@ -24,10 +24,10 @@ pub(super) async fn partition_states(
         .partitions_of(&context.mirror)
         .into_keys();
     let keys: Vec<_> = known.filter(|key| key.partition.topic == *topic).collect();
-    let answers = context.states.read(&context.mirror, keys.clone()).await;
+    let responses = context.states.read(&context.mirror, keys.clone()).await;
     let mut found = Vec::with_capacity(keys.len());
-    for (key, answer) in keys.into_iter().zip(answers) {
-        let (value, _) = answer?;
+    for (key, response) in keys.into_iter().zip(responses) {
+        let (value, _) = response?;
         found.extend(value.map(|value| (key.partition.partition, value)));
     }
     Ok(found)
@@ -123,8 +123,8 @@ async fn rewrite(
         };
         writes.push((MirrorPartition::new(&context.mirror, topic, index), write));
     }
-    let answers = context.states.write(&context.mirror, writes).await;
+    let responses = context.states.write(&context.mirror, writes).await;
     // If a write is refused, the partition has a new state. The next check sees it.
-    let failure = answers.into_iter().find_map(Result::err);
+    let failure = responses.into_iter().find_map(Result::err);
     failure.map_or(Ok(()), |reason| Err(reason.into()))
 }

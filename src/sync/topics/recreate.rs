@@ -57,7 +57,7 @@ pub(super) async fn recreate(
     if let Err(error) = &outcome
         && context.read_record(topic).await.is_ok()
     {
-        show_obstacle(context, topic, Some(error.words()))
+        show_obstacle(context, topic, Some(error.message()))
             .await
             .ok();
     }
@@ -166,8 +166,8 @@ async fn act(
 async fn differs(subject: &Subject<'_>, partitions: Vec<i32>) -> Result<bool, StepError> {
     match subject.compare(partitions).await {
         Verdict::Differs(_) => Ok(true),
-        Verdict::Unknown(words) => Err(StepError::Waiting(format!(
-            "cannot compare both logs again: {words}"
+        Verdict::Unknown(message) => Err(StepError::Waiting(format!(
+            "cannot compare both logs again: {message}"
         ))),
         Verdict::Same | Verdict::BehindStop(_) | Verdict::Fails(_) => Ok(false),
     }

@@ -137,7 +137,7 @@ fn failed(context: &Context, topic: &str, rescue_topic: &str, error: RescueError
         RescueError::Create(error) => {
             let factor = context.settings.replication_factor;
             match refused(error, Side::Destination, rescue_topic, "Create", factor) {
-                StepError::Refused(words) => StepError::Refused(format!("{UNSAVED}: {words}")),
+                StepError::Refused(message) => StepError::Refused(format!("{UNSAVED}: {message}")),
                 passing => passing,
             }
         }

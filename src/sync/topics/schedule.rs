@@ -89,7 +89,7 @@ pub(super) fn source_timeout(is_known: bool, source: &ContactView) -> Duration {
     if is_known {
         Duration::MAX
     } else if source.error.is_some() && source.since_last_answer.is_none() {
-        // The state topic loads only after the first listing, so a second listing follows.
+        // The state topic was not loaded at the end of the first listing. The source has had its time.
         Duration::from_secs(1)
     } else {
         SILENT

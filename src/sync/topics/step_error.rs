@@ -1,4 +1,4 @@
-//! Why a step for a topic was not done, and what an operator can do about it. Must not decide when to retry, or ask a cluster.
+//! Why a step for a topic was not done, and what an operator can do about it. Must not decide when to retry, or send a request.
 
 use std::sync::Arc;
 
@@ -26,16 +26,16 @@ pub(super) enum StepError {
 }
 
 impl StepError {
-    pub(super) fn words(&self) -> &str {
+    pub(super) fn message(&self) -> &str {
         match self {
-            Self::Unreached(words) | Self::Waiting(words) | Self::Refused(words) => words,
+            Self::Unreached(message) | Self::Waiting(message) | Self::Refused(message) => message,
         }
     }
 }
 
 impl From<Unknown> for StepError {
-    fn from(Unknown(words): Unknown) -> Self {
-        Self::Waiting(words)
+    fn from(Unknown(message): Unknown) -> Self {
+        Self::Waiting(message)
     }
 }
 
@@ -66,10 +66,10 @@ impl From<ClusterError> for StepError {
 impl From<AclError> for StepError {
     fn from(error: AclError) -> Self {
         match error {
-            AclError::Round(RoundError::Unreached(words)) => Self::Unreached(words),
-            AclError::Round(RoundError::Passing(words)) => Self::Waiting(words),
-            AclError::Round(RoundError::Failed(words) | RoundError::Said(words)) => {
-                Self::Refused(words)
+            AclError::Round(RoundError::Unreached(message)) => Self::Unreached(message),
+            AclError::Round(RoundError::Passing(message)) => Self::Waiting(message),
+            AclError::Round(RoundError::Failed(message) | RoundError::Said(message)) => {
+                Self::Refused(message)
             }
             AclError::NoAuthorizer(side) => Self::Refused(format!("the {side} has no authorizer")),
         }
@@ -142,7 +142,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn refusals_say_what_to_do_and_what_passes_by_itself_is_waited_for() {
+    fn refusals_have_a_remedy_and_retriable_errors_wait() {
         let cases = [
             (29, true, "--operation Create --topic t"),
             (31, true, "kafka-acls.sh"),

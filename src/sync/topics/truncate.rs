@@ -54,27 +54,27 @@ pub(super) async fn check_later_steps(
     extent: Extent<'_>,
 ) -> Result<(), RepairError> {
     let obstacles = Box::pin(subject.obstacles(extent)).await?;
-    let words: Vec<String> = obstacles
+    let message: Vec<String> = obstacles
         .iter()
         .map(|one| one.in_words(grant_all))
         .collect();
-    if words.is_empty() {
+    if message.is_empty() {
         Ok(())
     } else if obstacles
         .iter()
         .any(|one| matches!(one, removal::Obstacle::Lasting(_)))
     {
-        Err(RepairError::Fatal(words.join("; ")))
+        Err(RepairError::Fatal(message.join("; ")))
     } else {
-        Err(StepError::Refused(words.join("; ")).into())
+        Err(StepError::Refused(message.join("; ")).into())
     }
 }
 
 impl From<Trouble> for RepairError {
-    fn from(trouble: Trouble) -> Self {
-        match trouble {
-            Trouble::Passing(words) => Self::Retriable(StepError::Waiting(words)),
-            Trouble::Refused(words) => Self::Fatal(words),
+    fn from(failure: Trouble) -> Self {
+        match failure {
+            Trouble::Passing(message) => Self::Retriable(StepError::Waiting(message)),
+            Trouble::Refused(message) => Self::Fatal(message),
         }
     }
 }
@@ -126,7 +126,7 @@ fn may_cut(
         Arc::clone(topic),
     );
     Box::pin(async move {
-        let words = match states.topic_here(mirror, name).await {
+        let message = match states.topic_here(mirror, name).await {
             Ok(Some(found))
                 if found.desired == DesiredState::Mirroring
                     && found.recreating == Some(topic_id) =>
@@ -136,7 +136,7 @@ fn may_cut(
             Ok(_) => "the topic was paused or stopped before its records were removed".to_owned(),
             Err(reason) => format!("this process may not remove records now: {reason}"),
         };
-        Err(Trouble::Passing(words))
+        Err(Trouble::Passing(message))
     })
 }
 
@@ -154,9 +154,9 @@ pub(super) async fn truncate(context: &Context, subject: &Subject<'_>) -> Result
         if cuts.is_empty() {
             // An earlier process has made the cuts. It may have died as a registered broker.
             if round == 0
-                && let Err(trouble) = takeover.cut(&[]).await
+                && let Err(failure) = takeover.cut(&[]).await
             {
-                warn!(%trouble, "truemirror may still be registered as a fenced broker");
+                warn!(error = %failure, "truemirror may still be registered as a fenced broker");
             }
             info!(mirror = %context.mirror, %topic, "destination topic has no records that the source does not have");
             let (mirror, name) = (Arc::clone(&context.mirror), Arc::clone(topic));

@@ -30,7 +30,7 @@ pub(in crate::sync::topics) enum Identity {
 
 impl Topic {
     /// Takes the source's topic and the history of both logs. False if a step of the topic waits or runs.
-    pub(in crate::sync::topics) fn listed(
+    pub(crate) fn listed(
         &mut self,
         context: &Context,
         found: &TopicMetadata,
@@ -55,7 +55,7 @@ impl Topic {
     }
 
     /// Compares the ids of the source's topic and of the destination's topic with the known ids.
-    pub(in crate::sync::topics) fn identify(
+    pub(crate) fn identify(
         &mut self,
         context: &Context,
         found: &TopicMetadata,
@@ -161,7 +161,7 @@ impl Topic {
     }
 
     /// Refuses the topic if it belongs to others, or chooses its next step. `reverse_mirror` copies the topic in the other direction.
-    pub(in crate::sync::topics) fn reconcile(
+    pub(crate) fn reconcile(
         &mut self,
         context: &Arc<Context>,
         partitions: i32,
@@ -247,7 +247,7 @@ impl Topic {
     }
 
     /// Handles a listing of the source that lacks the topic.
-    pub(in crate::sync::topics) fn missed(&mut self, context: &Context, effects: &mut Effects) {
+    pub(crate) fn missed(&mut self, context: &Context, effects: &mut Effects) {
         // A way back that recreates the source topic deletes it for a moment.
         let is_stopped = context.desired(&self.name) == DesiredState::Stopped
             && self.ready
@@ -276,7 +276,7 @@ impl Topic {
     }
 
     /// Prepares the topic as the `destination` has it. With a listing of the `source`, does so only if the topic does not need the source.
-    pub(in crate::sync::topics) fn take_as_listed(
+    pub(crate) fn take_as_listed(
         &mut self,
         context: &Context,
         source: Option<&Metadata>,

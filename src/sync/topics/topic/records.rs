@@ -11,7 +11,7 @@ use crate::sync::topics::reasons;
 
 impl Topic {
     /// True if the topic failed for good, and an operator has recovered it since.
-    pub(in crate::sync::topics) fn check_recovery(&mut self, context: &Context) -> bool {
+    pub(crate) fn check_recovery(&mut self, context: &Context) -> bool {
         if !self.failed_for_good() {
             return false;
         }
@@ -29,11 +29,7 @@ impl Topic {
     }
 
     /// Marks a stopped topic as outdated, and lists both clusters again after its start. True if the topic got the mark.
-    pub(in crate::sync::topics) fn follow_start(
-        &mut self,
-        record: &TopicValue,
-        effects: &mut Effects,
-    ) -> bool {
+    pub(crate) fn follow_start(&mut self, record: &TopicValue, effects: &mut Effects) -> bool {
         if record.desired_of(PartitionState::Unknown) == DesiredState::Stopped {
             return !std::mem::replace(&mut self.outdated, true);
         }
@@ -44,7 +40,7 @@ impl Topic {
     }
 
     /// True if the mirror's coordinator has recreated the topic. Takes the new topic then.
-    pub(in crate::sync::topics) fn follow_recreation(
+    pub(crate) fn follow_recreation(
         &mut self,
         context: &Context,
         record: &TopicValue,
@@ -64,7 +60,7 @@ impl Topic {
     }
 
     /// Queues a recreation if one has begun, or if a partition differs from its source.
-    pub(in crate::sync::topics) fn recreate_if_diverged<'s>(
+    pub(crate) fn recreate_if_diverged<'s>(
         &mut self,
         context: &Context,
         mut states: impl Iterator<Item = &'s PartitionValue>,
@@ -94,7 +90,7 @@ impl Topic {
     }
 
     /// Holds the topic as soon as the owner of one of its partitions has compared both logs.
-    pub(in crate::sync::topics) fn hold_if_adopted<'s>(
+    pub(crate) fn hold_if_adopted<'s>(
         &mut self,
         context: &Context,
         mut states: impl Iterator<Item = &'s PartitionValue>,
@@ -113,12 +109,7 @@ impl Topic {
     }
 
     /// Holds the configs now, or as soon as the topic is ready. Holds nothing if the mirror `is_deleted`.
-    pub(in crate::sync::topics) fn want_hold(
-        &mut self,
-        context: &Context,
-        is_deleted: bool,
-        effects: &mut Effects,
-    ) {
+    pub(crate) fn want_hold(&mut self, context: &Context, is_deleted: bool, effects: &mut Effects) {
         self.hold_wanted = true;
         // The last records of a stop are copied until all partitions are STOPPED.
         let is_stopping = || {
@@ -136,7 +127,7 @@ impl Topic {
     }
 
     /// Queues the restore of a topic whose partitions are all STOPPED. `is_known` says that every topic was listed once.
-    pub(in crate::sync::topics) fn restore_if_stopped(
+    pub(crate) fn restore_if_stopped(
         &mut self,
         context: &Context,
         record: &TopicValue,

@@ -18,13 +18,13 @@ const CLAIM_PAUSE: Duration = Duration::from_secs(1);
 
 impl Topic {
     /// Marks the topic as new if this step can write its first record: another mirror may begin with it at the same time.
-    pub(in crate::sync::topics) fn step_started(&mut self, context: &Context, work: &Work) {
+    pub(crate) fn step_started(&mut self, context: &Context, work: &Work) {
         let claims = matches!(work, Work::Prepare(..) | Work::Hold);
         self.new_claim |= claims && context.record(&self.name).is_none();
     }
 
     /// Takes the result of a step. The reconciler itself retries a restore or a recreation.
-    pub(in crate::sync::topics) fn step_ended(
+    pub(crate) fn step_ended(
         &mut self,
         context: &Arc<Context>,
         result: StepResult,
@@ -96,12 +96,7 @@ impl Topic {
     }
 
     /// Opens a held topic to the data path, unless another mirror has it: only one mirror may.
-    pub(in crate::sync::topics) fn claimed(
-        &mut self,
-        context: &Arc<Context>,
-        hold: Hold,
-        effects: &mut Effects,
-    ) {
+    pub(crate) fn claimed(&mut self, context: &Arc<Context>, hold: Hold, effects: &mut Effects) {
         self.busy = false;
         if self.failed_for_good() {
             return;

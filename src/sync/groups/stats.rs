@@ -1,4 +1,4 @@
-//! Counts the results of one round about groups, and keeps its most important error. Must not ask a cluster.
+//! Counts the results of one round about groups, and keeps its most important error. Must not send a request.
 
 use std::error::Error;
 
@@ -13,7 +13,7 @@ use crate::wire::error_code::ErrorCode;
 
 /// The results of one round.
 #[derive(Debug, Default)]
-pub(super) struct Tally {
+pub(super) struct RoundStats {
     pub(super) groups: usize,
     pub(super) others: usize,
     pub(super) committed: u64,
@@ -26,11 +26,11 @@ pub(super) struct Tally {
     /// Offsets that groups have read since the last round.
     pub(super) repeats: i64,
     pub(super) failed: u64,
-    /// The first error as a message, and whether it passes by itself.
-    trouble: Option<(String, bool)>,
+    /// The first error as a message, and whether it is retriable.
+    failure: Option<(String, bool)>,
 }
 
-impl Tally {
+impl RoundStats {
     /// Counts a broker's error about one group.
     pub(super) fn of_group(&mut self, side: Side, group: &str, what: &str, code: ErrorCode) {
         let operation = match side {
@@ -46,12 +46,12 @@ impl Tally {
         self.failed(format!("{what}: {code}{remedy}"), passes(code));
     }
 
-    /// Counts an error. An error that does not pass by itself is more important.
-    pub(super) fn failed(&mut self, words: String, passes: bool) {
+    /// Counts an error. An error that is not retriable is more important.
+    pub(super) fn failed(&mut self, message: String, passes: bool) {
         self.failed += 1;
-        let known = self.trouble.as_ref();
+        let known = self.failure.as_ref();
         if known.is_none_or(|(_, known)| *known && !passes) {
-            self.trouble = Some((words, passes));
+            self.failure = Some((message, passes));
         }
     }
 
@@ -60,19 +60,19 @@ impl Tally {
         if let GroupCallError::Refused { api, code } = error {
             return self.failed(format!("{what}: {api}: {code}"), passes(*code));
         }
-        self.unanswered(what, error);
+        self.without_response(what, error);
     }
 
-    pub(super) fn unanswered(&mut self, what: &str, error: &(dyn Error + 'static)) {
+    pub(super) fn without_response(&mut self, what: &str, error: &(dyn Error + 'static)) {
         self.failed += 1;
         debug!(what, error = %chain(error), "group offsets wait for the next round");
     }
 
     /// The outcome of the round.
     pub(super) fn outcome(&self) -> Result<(), RoundError> {
-        match &self.trouble {
-            Some((trouble, true)) => Err(RoundError::Passing(trouble.clone())),
-            Some((trouble, false)) => Err(RoundError::Failed(trouble.clone())),
+        match &self.failure {
+            Some((failure, true)) => Err(RoundError::Passing(failure.clone())),
+            Some((failure, false)) => Err(RoundError::Failed(failure.clone())),
             None if self.failed > 0 => Err(RoundError::Unreached("groups or logs".to_owned())),
             None => Ok(()),
         }
