@@ -15,10 +15,11 @@ use crate::domain::topics::rescue::rescue_topic;
 use crate::domain::types::TopicPartition;
 use crate::kafka::cluster::{Cluster, Lane, Side, TopicMetadata};
 use crate::kafka::reader::{ReadOptions, VisibleReader};
+use crate::rescue::RescueParts;
 use crate::verify::{BothTopics, Ends, VerifyOptions, read_ends};
 
-/// How long a partition may be without a leader that answers.
-const PATIENCE: Duration = Duration::from_secs(5);
+/// How long a partition may be without a leader that responds.
+const TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A fact could not be read now.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -76,10 +77,7 @@ pub(crate) struct Subject<'a> {
 
 impl<'a> Subject<'a> {
     pub(super) fn partition(&self, partition: i32) -> TopicPartition {
-        TopicPartition {
-            topic: Arc::clone(self.name),
-            partition,
-        }
+        TopicPartition::new(self.name, partition)
     }
 
     pub(super) fn side(&self, side: Side) -> (&'a Cluster, &'a TopicMetadata) {
@@ -124,6 +122,26 @@ impl<'a> Subject<'a> {
         }
     }
 
+    /// The arguments of a rescue into `rescue_topic`.
+    pub(crate) fn rescue_parts(
+        &self,
+        rescue_topic: Arc<str>,
+        wall_clock_ms: fn() -> i64,
+    ) -> RescueParts {
+        RescueParts {
+            source: self.source.clone(),
+            destination: self.destination.clone(),
+            topic: Arc::clone(self.name),
+            source_topic_id: self.at_source.topic_id,
+            destination_topic_id: self.at_destination.topic_id,
+            partitions: self.count(Side::Destination),
+            rescue_topic,
+            replication_factor: self.settings.replication_factor,
+            request_timeout: self.settings.request_timeout,
+            wall_clock_ms,
+        }
+    }
+
     pub(super) fn options(&self) -> VerifyOptions {
         VerifyOptions {
             request_timeout: self.settings.request_timeout,
@@ -131,13 +149,13 @@ impl<'a> Subject<'a> {
         }
     }
 
-    /// Asks the leaders of one side for the ends of all partitions.
+    /// Requests the ends of all partitions from the leaders of one side.
     pub(crate) async fn ends(&self, side: Side) -> Result<BTreeMap<i32, Ends>, Unknown> {
         let (cluster, topic) = self.side(side);
         let partitions = topic.partitions.keys().map(|index| self.partition(*index));
         let partitions: Vec<_> = partitions.collect();
         let options = VerifyOptions {
-            patience: PATIENCE,
+            patience: TIMEOUT,
             ..self.options()
         };
         let mut found = read_ends(cluster, &partitions, &options).await;

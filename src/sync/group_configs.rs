@@ -2,19 +2,17 @@
 //! change: `domain::groups` does.
 
 use std::collections::BTreeSet;
-use std::error::Error;
 use std::sync::Arc;
 use std::time::Duration;
 
 use tracing::info;
 
 use super::context::MirrorContext;
+use super::groups::records::{Change, Recorded};
 use super::jobs::RoundError;
-use super::recorded_groups::{Change, Recorded};
 use super::rights::grant;
 use super::rounds::{Round, Schedule, rounds};
 use crate::config::NameFilter;
-use crate::domain::error_chain::chain;
 use crate::domain::groups::config_changes;
 use crate::domain::state_topic::group_records::{GroupKey, GroupValue, copied_configs};
 use crate::domain::state_topic::state::DesiredState;
@@ -36,8 +34,8 @@ pub(crate) async fn run(context: MirrorContext, filter: NameFilter, interval: Du
     let job = Job {
         context: context.clone(),
         filter,
-        said_denied: false,
-        trouble: None,
+        logged_denied: false,
+        failure: None,
     };
     rounds(&context, JobName::GroupConfigs, schedule, job).await;
 }
@@ -46,9 +44,9 @@ struct Job {
     context: MirrorContext,
     filter: NameFilter,
     /// The log says already that the source does not show the configs of a group.
-    said_denied: bool,
+    logged_denied: bool,
     /// The first refusal of the round.
-    trouble: Option<RoundError>,
+    failure: Option<RoundError>,
 }
 
 impl Round for Job {
@@ -57,8 +55,8 @@ impl Round for Job {
         if !self.context.has_topic(is_mirrored) || !self.context.source_contact.view().reachable {
             return None;
         }
-        self.trouble = None;
-        match (self.copy().await, self.trouble.take()) {
+        self.failure = None;
+        match (self.copy().await, self.failure.take()) {
             (Err(error), _) | (_, Some(error)) => Some(Err(error)),
             (Ok(true), None) => Some(Ok(())),
             // Most clusters have no such configs, and their status does not show this job.
@@ -68,10 +66,6 @@ impl Round for Job {
             }
         }
     }
-}
-
-fn unreached(error: impl Error + 'static) -> RoundError {
-    RoundError::Unreached(chain(&error).to_string())
 }
 
 /// The record that these keys of a group are copies.
@@ -85,7 +79,9 @@ impl Job {
     /// Returns false if there are no configs to copy.
     async fn copy(&mut self) -> Result<bool, RoundError> {
         let context = self.context.clone();
-        let mut records = Recorded::read(&context).await.map_err(unreached)?;
+        let mut records = Recorded::read(&context)
+            .await
+            .map_err(RoundError::unreached)?;
         let copied = copied_configs(&records.all);
         let source = self.read_source(copied.keys().cloned().collect()).await?;
         if source.is_empty() {
@@ -93,10 +89,10 @@ impl Job {
         }
         let groups: Vec<_> = source.iter().map(|(group, _)| Arc::clone(group)).collect();
         let here = read_group_configs(&context.destination, &groups, context.request_timeout).await;
-        let mut here = here.map_err(unreached)?.ok_or_else(|| {
-            let words = "the destination is older than Kafka 4.0 and has no configs of groups: upgrade it, or name the groups in \
+        let mut here = here.map_err(RoundError::unreached)?.ok_or_else(|| {
+            let message = "the destination is older than Kafka 4.0 and has no configs of groups: upgrade it, or name the groups in \
                          mirror.groups.exclude";
-            RoundError::Failed(words.to_owned())
+            RoundError::Failed(message.to_owned())
         })?;
         for (group, values) in source {
             let found = match here.remove(&group) {
@@ -111,12 +107,18 @@ impl Job {
             let keys: BTreeSet<Arc<str>> = values.keys().cloned().collect();
             if !keys.is_subset(&known) {
                 let both = record(&group, &keys | &known);
-                records.write(vec![both]).await.map_err(unreached)?;
+                records
+                    .write(vec![both])
+                    .await
+                    .map_err(RoundError::unreached)?;
             }
             let changes = config_changes(&values, &found, &known);
             if self.alter(&group, &changes).await? && !known.is_subset(&keys) {
                 let rest = record(&group, keys);
-                records.write(vec![rest]).await.map_err(unreached)?;
+                records
+                    .write(vec![rest])
+                    .await
+                    .map_err(RoundError::unreached)?;
             }
         }
         Ok(true)
@@ -131,13 +133,13 @@ impl Job {
         let wanted = |group: &str| self.filter.matches(group);
         let found = find_group_configs(source, wanted, copied.clone().into_iter(), timeout).await;
         let mut groups = Vec::new();
-        for (group, values) in found.map_err(unreached)?.unwrap_or_default() {
+        for (group, values) in found.map_err(RoundError::unreached)?.unwrap_or_default() {
             match values {
                 Ok(values) if values.is_empty() && !copied.contains(&group) => {}
                 Ok(values) => groups.push((group, values)),
                 // The right is optional, and the group may have no configs.
                 Err(refusal) if refusal.code == ErrorCode::GROUP_AUTHORIZATION_FAILED => {
-                    if !std::mem::replace(&mut self.said_denied, true) {
+                    if !std::mem::replace(&mut self.logged_denied, true) {
                         info!(
                             mirror = %self.context.mirror, %group,
                             "truemirror copies no configs of a group without DescribeConfigs on it; {}",
@@ -166,7 +168,7 @@ impl Job {
         for change in changes {
             if let Err(refusal) = self.send(group, std::slice::from_ref(change)).await? {
                 let config = in_words(&change.0, change.1.as_deref());
-                self.trouble.get_or_insert_with(|| {
+                self.failure.get_or_insert_with(|| {
                     RoundError::Failed(format!(
                         "the destination refuses {config} for group {group}: {refusal}; let its brokers allow the value, or change it at \
                          the source"
@@ -183,9 +185,12 @@ impl Job {
         changes: &[Wanted],
     ) -> Result<Result<(), Refusal>, RoundError> {
         let connection = self.context.destination.any(Lane::Control).await;
-        let (connection, timeout) = (connection.map_err(unreached)?, self.context.request_timeout);
+        let (connection, timeout) = (
+            connection.map_err(RoundError::unreached)?,
+            self.context.request_timeout,
+        );
         let outcome = alter_group_configs(&connection, group, changes, timeout).await;
-        let outcome = outcome.map_err(unreached)?;
+        let outcome = outcome.map_err(RoundError::unreached)?;
         for (key, value) in changes.iter().filter(|_| outcome.is_ok()) {
             let config = in_words(key, value.as_deref());
             info!(mirror = %self.context.mirror, %group, %config, "group config changed");
@@ -195,14 +200,14 @@ impl Job {
 
     /// Keeps a refusal for the outcome of the round. `operation` is the ACL operation that the request needs.
     fn refused(&mut self, side: Side, group: &str, operation: &str, refusal: &Refusal) {
-        let words = format!("configs of group {group} at the {side}: {refusal}");
-        self.trouble.get_or_insert_with(|| match refusal.code {
+        let message = format!("configs of group {group} at the {side}: {refusal}");
+        self.failure.get_or_insert_with(|| match refusal.code {
             ErrorCode::GROUP_AUTHORIZATION_FAILED => {
                 let remedy = grant(side, operation, &format!("--group {group}"));
-                RoundError::Failed(format!("{words}; {remedy}"))
+                RoundError::Failed(format!("{message}; {remedy}"))
             }
-            code if passes(code) => RoundError::Passing(words),
-            _ => RoundError::Failed(words),
+            code if passes(code) => RoundError::Passing(message),
+            _ => RoundError::Failed(message),
         });
     }
 }

@@ -1,9 +1,9 @@
 //! Finds out whether our principal is a super user at the destination: ACLs do not apply to super users. Must not deny anything that
 //! somebody uses.
 //!
-//! No Kafka request answers this. Brokers do not show `super.users`, and ACLs can allow an ordinary principal everything. A DENY tells
+//! No Kafka request shows this. Brokers do not show `super.users`, and ACLs can allow an ordinary principal everything. A DENY tells
 //! the two apart: it beats every ALLOW, and only super users are exempt. So a test ACL denies everybody to describe a group that does not
-//! exist. Every broker is asked for that group, and the ACL is removed. Before that, simple requests may already show that the principal
+//! exist. Every broker gets a request for that group, and the ACL is removed. Before that, simple requests may already show that the principal
 //! is no super user.
 //!
 //! The state topic lists the test ACL as the mirror's before it is created, and forgets it after it is removed, as for copied ACLs. If
@@ -33,74 +33,74 @@ use crate::kafka::connection::Connection;
 use crate::wire::error_code::ErrorCode;
 
 /// How long brokers may take to apply a created or removed ACL. Each broker learns of it separately.
-pub(super) const APPLIED_WITHIN: Duration = Duration::from_secs(15);
+const APPLIED_WITHIN: Duration = Duration::from_secs(15);
 
 /// Pauses between checks whether brokers apply it.
-pub(super) const LOOKS: Backoff = Backoff {
+const POLLS: Backoff = Backoff {
     first: Duration::from_millis(20),
     cap: Duration::from_millis(500),
 };
 
 /// Whether our principal is a super user.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Standing {
+pub(super) enum Principal {
     /// ACLs do not apply to it at these brokers.
     SuperUser(BTreeSet<BrokerId>),
     /// ACLs apply to it. The text says how that was found out.
     Ordinary(String),
 }
 
-fn passing(words: String) -> AclError {
-    AclError::Round(RoundError::Passing(words))
+fn retriable(message: String) -> AclError {
+    AclError::Round(RoundError::Passing(message))
 }
 
 impl MirrorContext {
     /// Finds out whether our principal is a super user at every reachable broker. `now_ms` is the time, in milliseconds since 1970.
-    pub(super) async fn standing(&self, now_ms: i64) -> Result<Standing, AclError> {
+    pub(super) async fn principal(&self, now_ms: i64) -> Result<Principal, AclError> {
         let timeout = self.request_timeout;
         let connection = self.destination.any(Lane::Control).await?;
         let group = probe_group(random());
         let rule = probe(&group);
         match describe_acls_like(&connection, &rule, false, timeout).await {
             Err(error) if error.code() == Some(ErrorCode::CLUSTER_AUTHORIZATION_FAILED) => {
-                let words = "it may not describe ACLs";
-                return Ok(Standing::Ordinary(words.to_owned()));
+                let message = "it may not describe ACLs";
+                return Ok(Principal::Ordinary(message.to_owned()));
             }
             looked => looked.map_err(|error| at_destination(&error))?,
         };
         let seen = no_super_user(&connection, &group, timeout).await;
-        if let Some(words) = seen.map_err(|error| at_destination(&error))? {
-            return Ok(Standing::Ordinary(words));
+        if let Some(message) = seen.map_err(|error| at_destination(&error))? {
+            return Ok(Principal::Ordinary(message));
         }
         let mirror = Arc::clone(&self.mirror);
         let rules = vec![rule.clone()];
         let written = self.states.own_acls(mirror, rules, now_ms).await?;
         if written.is_err() {
-            return Err(passing("the mirror is being deleted".to_owned()));
+            return Err(retriable("the mirror is being deleted".to_owned()));
         }
-        let found = self.deny_and_ask(&connection, &group, &rule).await;
+        let found = self.deny_and_probe(&connection, &group, &rule).await;
         // Remove the test ACL after every outcome.
         self.remove(&connection, &[rule]).await?;
         found
     }
 
-    async fn deny_and_ask(
+    async fn deny_and_probe(
         &self,
         connection: &Connection,
         group: &Arc<str>,
         rule: &AclRule,
-    ) -> Result<Standing, AclError> {
+    ) -> Result<Principal, AclError> {
         let created = create_acls(connection, std::slice::from_ref(rule), self.request_timeout);
         let created = created.await.map_err(|error| at_destination(&error))?;
         if let Some(Err(refusal)) = created.into_iter().next() {
             if refusal.code == ErrorCode::CLUSTER_AUTHORIZATION_FAILED {
-                let words = "it may not create ACLs";
-                return Ok(Standing::Ordinary(words.to_owned()));
+                let message = "it may not create ACLs";
+                return Ok(Principal::Ordinary(message.to_owned()));
             }
-            let words = format!("cannot create {rule}: {refusal}");
-            return Err(AclError::Round(RoundError::Failed(words)));
+            let message = format!("cannot create {rule}: {refusal}");
+            return Err(AclError::Round(RoundError::Failed(message)));
         }
-        let mut asked = BTreeSet::new();
+        let mut requested = BTreeSet::new();
         for broker in self.destination.leaders().brokers.keys().copied() {
             // Skip an unreachable broker: nobody else can use it either.
             let connection = match self.destination.broker(broker, Lane::Control).await {
@@ -111,19 +111,19 @@ impl MirrorContext {
                 }
             };
             if !self.may_in_spite_of(&connection, group, rule).await? {
-                let words = format!(
+                let message = format!(
                     "an ACL that denies access to everybody applies to it at broker {broker}"
                 );
-                return Ok(Standing::Ordinary(words));
+                return Ok(Principal::Ordinary(message));
             }
-            asked.insert(broker);
+            requested.insert(broker);
         }
-        if asked.is_empty() {
+        if requested.is_empty() {
             return Err(AclError::Round(RoundError::Unreached(
                 "no broker of the destination can be asked".to_owned(),
             )));
         }
-        Ok(Standing::SuperUser(asked))
+        Ok(Principal::SuperUser(requested))
     }
 
     /// Waits until a broker applies the test ACL. True if the broker lets us describe the group all the same.
@@ -138,11 +138,11 @@ impl MirrorContext {
         wait_for_rules(connection, &rules, goes_by, self.request_timeout).await?;
         let may = may_describe_group(connection, group, self.request_timeout).await;
         let may = may.map_err(|error| at_destination(&error))?;
-        // The answer counts only if the ACL existed before and after it.
+        // The response counts only if the ACL existed before and after it.
         let there = describe_acls_like(connection, rule, false, self.request_timeout).await;
         let there = there.map_err(|error| at_destination(&error))?;
         if !there.contains(rule) {
-            return Err(passing(format!("somebody has removed {rule}")));
+            return Err(retriable(format!("somebody has removed {rule}")));
         }
         Ok(may)
     }
@@ -161,12 +161,12 @@ impl MirrorContext {
 
     async fn remove(&self, connection: &Connection, rules: &[AclRule]) -> Result<(), AclError> {
         match delete_acls(connection, rules, self.request_timeout).await {
-            Ok(answers) => {
-                let refused = rules.iter().zip(answers);
-                let refused = refused.filter_map(|(rule, answer)| Some((rule, answer.err()?)));
+            Ok(responses) => {
+                let refused = rules.iter().zip(responses);
+                let refused = refused.filter_map(|(rule, response)| Some((rule, response.err()?)));
                 if let Some((rule, refusal)) = refused.into_iter().next() {
-                    let words = format!("cannot remove {rule}: {refusal}");
-                    return Err(AclError::Round(RoundError::Failed(words)));
+                    let message = format!("cannot remove {rule}: {refusal}");
+                    return Err(AclError::Round(RoundError::Failed(message)));
                 }
             }
             // Without an authorizer there are no rules.
@@ -190,7 +190,7 @@ pub(super) async fn wait_for_rules(
     };
     let of_any_name = rules.len() > 1;
     let deadline = Instant::now() + APPLIED_WITHIN;
-    let mut looks = 0_u32;
+    let mut polls = 0_u32;
     loop {
         let there = describe_acls_like(connection, first, of_any_name, request_timeout).await;
         let there = there.map_err(|error| at_destination(&error))?;
@@ -198,11 +198,11 @@ pub(super) async fn wait_for_rules(
             return Ok(());
         }
         if Instant::now() >= deadline {
-            return Err(passing(format!(
+            return Err(retriable(format!(
                 "a broker of the destination has not applied a change of ACLs yet, such as {first}"
             )));
         }
-        looks = looks.saturating_add(1);
-        sleep(LOOKS.pause(looks, random())).await;
+        polls = polls.saturating_add(1);
+        sleep(POLLS.pause(polls, random())).await;
     }
 }

@@ -34,9 +34,8 @@ use crate::domain::records::align::Shared;
 use crate::domain::types::{TopicId, TopicPartition};
 use crate::kafka::admin::{AdminError, describe_configs};
 use crate::kafka::cluster::{Cluster, ClusterError, Lane, Metadata, TopicMetadata, Topics};
-use crate::kafka::connect::ConnectError;
 
-/// Topics whose configs one request asks for.
+/// Topics whose configs one request describes.
 const CONFIGS_AT_ONCE: usize = 200;
 
 /// How to compare.
@@ -46,9 +45,9 @@ pub struct VerifyOptions {
     pub last: Option<i64>,
     /// Partitions that are compared at the same time.
     pub parallel: usize,
-    /// Bytes to ask for in one answer.
+    /// The most bytes in one response.
     pub fetch_bytes: i32,
-    /// How long one answer may take.
+    /// How long one response may take.
     pub request_timeout: Duration,
     /// How long a partition may make no progress, across leader moves and lost connections.
     pub patience: Duration,
@@ -131,6 +130,7 @@ pub enum VerifyError {
 /// Compares every topic for which `wanted` is true, up to the ends that both sides have at the start. Internal topics are
 /// left out.
 ///
+/// # Errors
 /// If a cluster does not list its topics. Errors of one partition are in its report.
 pub async fn verify(
     source: &Cluster,
@@ -254,18 +254,15 @@ fn only_in(here: &Named<'_>, there: &Named<'_>) -> Vec<Arc<str>> {
 }
 
 fn partitions_of(topics: &Named<'_>, names: &[Arc<str>]) -> Vec<TopicPartition> {
-    let with_partitions = |name: &Arc<str>| {
-        let topic = Arc::clone(name);
-        let partitions = topics.get(name).map(|topic| topic.partitions.keys());
-        partitions
+    let mut all = Vec::new();
+    for name in names {
+        let indexes = topics
+            .get(name)
             .into_iter()
-            .flatten()
-            .map(move |partition| TopicPartition {
-                topic: Arc::clone(&topic),
-                partition: *partition,
-            })
-    };
-    names.iter().flat_map(with_partitions).collect()
+            .flat_map(|topic| topic.partitions.keys());
+        all.extend(indexes.map(|index| TopicPartition::new(name, *index)));
+    }
+    all
 }
 
 type EndsByPartition = HashMap<TopicPartition, Result<Ends, String>>;
@@ -309,11 +306,10 @@ async fn compacted_topics(
         for names in topics.chunks(CONFIGS_AT_ONCE) {
             if let Err(error) = add_compacted(cluster, names, options, &mut compacted).await {
                 notes.push(format!(
-                    "the {} does not show the configs of {} topics ({}); truemirror treats them as not compacted, unless the \
+                    "the {} does not show the configs of {} topics ({error}); truemirror treats them as not compacted, unless the \
                      other side shows that they are",
                     cluster.side(),
-                    names.len(),
-                    chain(&error)
+                    names.len()
                 ));
             }
         }
@@ -321,28 +317,19 @@ async fn compacted_topics(
     (compacted, notes)
 }
 
-#[derive(Debug, thiserror::Error)]
-enum ConfigsError {
-    #[error(transparent)]
-    Connect(#[from] ConnectError),
-    #[error(transparent)]
-    Admin(#[from] AdminError),
-    #[error("{topic}: {reason}")]
-    Refused { topic: Arc<str>, reason: String },
-}
-
+/// Adds the topics that `cluster` compacts. The error is a message.
 async fn add_compacted(
     cluster: &Cluster,
     names: &[Arc<str>],
     options: &VerifyOptions,
     compacted: &mut BTreeSet<Arc<str>>,
-) -> Result<(), ConfigsError> {
-    let connection = cluster.any(Lane::Control).await?;
-    let answers = describe_configs(&connection, names, options.request_timeout)
-        .await
-        .map_err(AdminError::from)?;
+) -> Result<(), String> {
+    let connection = cluster.any(Lane::Control).await;
+    let connection = connection.map_err(|error| chain(&error).to_string())?;
+    let responses = describe_configs(&connection, names, options.request_timeout).await;
+    let responses = responses.map_err(|error| chain(&AdminError::from(error)).to_string())?;
     let mut refused = None;
-    for (topic, configs) in answers {
+    for (topic, configs) in responses {
         match configs {
             Ok(configs) => {
                 let policy = configs.get("cleanup.policy");
@@ -351,12 +338,7 @@ async fn add_compacted(
                     compacted.insert(topic);
                 }
             }
-            Err(refusal) => {
-                refused = Some(ConfigsError::Refused {
-                    topic,
-                    reason: refusal.to_string(),
-                });
-            }
+            Err(refusal) => refused = Some(format!("{topic}: {refusal}")),
         }
     }
     refused.map_or(Ok(()), Err)

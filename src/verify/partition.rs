@@ -1,9 +1,9 @@
-//! Compares one partition of two clusters, record by record. Must hold no more than one answer and one batch of each side in memory.
+//! Compares one partition of two clusters, record by record. Must hold no more than one response and one batch of each side in memory.
 
 use super::ends::Ends;
 use super::pass::{Counted, MISSING, Pass, SURPLUS, Unread};
 use super::report::{Difference, LogRange, Outcome, PartitionReport};
-use super::sides::{Sides, ends_of};
+use super::sides::{Sides, both_ends, ends_of};
 use crate::domain::error_chain::chain;
 use crate::domain::records::align::Shared;
 use crate::kafka::cluster::Side;
@@ -27,7 +27,7 @@ pub(super) struct Job {
     pub(super) destination_ends: Ends,
 }
 
-/// What to compare, and what the ends of the logs already show.
+/// The range to compare, and the differences that the ends of the logs already show.
 #[derive(Debug, PartialEq, Eq)]
 struct Plan {
     range: LogRange,
@@ -128,9 +128,12 @@ impl Job {
                 Err(unread) if trimmed(&unread) && restarts < RESTARTS => {
                     drop(counted);
                     restarts = restarts.saturating_add(1);
-                    if let Err(reason) = self.read_ends_again().await {
-                        report.outcome = Outcome::Unreadable { reason };
-                        break report;
+                    match both_ends(&self.sides).await {
+                        Ok(ends) => (self.source_ends, self.destination_ends) = ends,
+                        Err(reason) => {
+                            report.outcome = Outcome::Unreadable { reason };
+                            break report;
+                        }
                     }
                 }
                 Err(unread) => {
@@ -156,17 +159,6 @@ impl Job {
             ));
         }
         report
-    }
-
-    async fn read_ends_again(&mut self) -> Result<(), String> {
-        let sides = &self.sides;
-        for (cluster, ends) in [
-            (&sides.destination, &mut self.destination_ends),
-            (&sides.source, &mut self.source_ends),
-        ] {
-            *ends = ends_of(cluster, sides).await?;
-        }
-        Ok(())
     }
 
     async fn compare(
@@ -209,8 +201,8 @@ impl Job {
         } else if let Some(starts) = plan.late_start {
             difference = Some(Difference {
                 offset: report.source.map(|range| {
-                    let asked = self.sample.map_or(range.start, |sample| sample.start);
-                    range.start.max(asked)
+                    let requested = self.sample.map_or(range.start, |sample| sample.start);
+                    range.start.max(requested)
                 }),
                 reason: format!("the destination's log starts at {starts} only"),
                 ..Difference::default()
@@ -324,22 +316,21 @@ impl Job {
                 .map(|record| (record, producer_id));
         }
         let nothing = "nothing, and no later record of the key".to_owned();
-        let words = found.as_ref().map(|(record, _)| describe(record));
+        let message = found.as_ref().map(|(record, _)| describe(record));
         let producer_id = found.as_ref().map(|(_, producer_id)| *producer_id);
         Ok(Some(match lacks {
             Side::Destination => Difference {
                 offset: Some(offset),
                 reason: MISSING.to_owned(),
-                source: words,
+                source: message,
                 destination: Some(nothing),
-                destination_producer_id: None,
-                only_at_destination: false,
+                ..Difference::default()
             },
             Side::Source => Difference {
                 offset: Some(offset),
                 reason: SURPLUS.to_owned(),
                 source: Some(nothing),
-                destination: words,
+                destination: message,
                 destination_producer_id: producer_id,
                 only_at_destination: true,
             },
@@ -353,13 +344,8 @@ impl Job {
         ahead: LogRange,
         report: &mut PartitionReport,
     ) -> Result<Option<Difference>, Unread> {
-        let side = Side::Destination;
-        let mut reader = self.sides.reader(side, ahead, false);
-        loop {
-            let read = reader.next().await;
-            let Some(batch) = read.map_err(|error| Unread { side, error })? else {
-                break;
-            };
+        let mut reader = self.sides.reader(Side::Destination, ahead, false);
+        while let Some(batch) = reader.next().await.map_err(Unread::destination)? {
             if let Some(record) = batch.records.first() {
                 return Ok(Some(Difference {
                     offset: Some(record.offset),
@@ -403,7 +389,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_ends_say_what_can_be_compared() {
+    fn the_ends_limit_the_compared_range() {
         let range = |start, end| LogRange { start, end };
         // Source, destination, last; range, lag, late start, ahead.
         for (source, destination, last, wanted) in [

@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use super::partition::Job;
 use super::report::{LogRange, Outcome, PartitionReport};
-use super::sides::{Sides, ends_of};
-use super::{Progress, VerifyOptions, compacted_topics};
+use super::sides::{Sides, both_ends};
+use super::{BothTopics, VerifyOptions, compacted_topics};
 use crate::domain::records::align::Shared;
 use crate::domain::types::{TopicId, TopicPartition};
 use crate::kafka::cluster::Cluster;
@@ -37,25 +37,18 @@ impl Sample {
 
     /// Like [`Sample::compare`], for a destination that may have been an ordinary topic before.
     pub(crate) async fn compare_with_history(self, shared: Shared) -> PartitionReport {
-        let sides = Sides {
-            source: self.source,
-            destination: self.destination,
-            partition: self.partition,
+        let both = BothTopics {
+            source: &self.source,
+            destination: &self.destination,
             source_id: self.source_topic_id,
             destination_id: self.destination_topic_id,
-            options: self.options,
-            progress: Arc::new(Progress::default()),
         };
-        let unreadable =
-            |reason| PartitionReport::new(&sides.partition, Outcome::Unreadable { reason });
-        // Read the destination's ends first: a mirror at work then never seems to be ahead.
-        let destination_ends = match ends_of(&sides.destination, &sides).await {
+        let sides = both.sides(&self.partition, self.options);
+        let (source_ends, destination_ends) = match both_ends(&sides).await {
             Ok(ends) => ends,
-            Err(reason) => return unreadable(reason),
-        };
-        let source_ends = match ends_of(&sides.source, &sides).await {
-            Ok(ends) => ends,
-            Err(reason) => return unreadable(reason),
+            Err(reason) => {
+                return PartitionReport::new(&sides.partition, Outcome::Unreadable { reason });
+            }
         };
         let job = Job {
             sample: Some(self.offsets),

@@ -57,11 +57,17 @@ impl Sides {
     }
 }
 
+/// The ends at the source and at the destination. Reads the destination first: a mirror at work then never seems to be ahead.
+pub(super) async fn both_ends(sides: &Sides) -> Result<(Ends, Ends), String> {
+    let destination = ends_of(&sides.destination, sides).await?;
+    Ok((ends_of(&sides.source, sides).await?, destination))
+}
+
 pub(super) async fn ends_of(cluster: &Cluster, sides: &Sides) -> Result<Ends, String> {
-    let asked = [sides.partition.clone()];
-    let mut found = read_ends(cluster, &asked, &sides.options).await;
-    let answer = found.remove(&sides.partition);
-    answer
+    let requested = [sides.partition.clone()];
+    let mut found = read_ends(cluster, &requested, &sides.options).await;
+    let response = found.remove(&sides.partition);
+    response
         .unwrap_or_else(|| Err("no answer".to_owned()))
         .map_err(|reason| format!("{}: {reason}", cluster.side()))
 }
