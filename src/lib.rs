@@ -195,6 +195,11 @@
 //! | dev: serde-saphyr | the alert rules are YAML | serde_yaml_ng: C translated to unsafe Rust, no release since 2024 |
 //! | dev: socket2, tempfile | listeners that do not answer; directories | – |
 
+/// The simulations spend a sixth of their time in the system's allocator.
+#[cfg(test)]
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
 /// Keeps the released name of a renamed type.
 macro_rules! renamed {
     ($old:ident $(<$parameter:ident>)? = $new:ty) => {

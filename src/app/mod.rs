@@ -36,7 +36,7 @@ use crate::kafka::group::{
     GroupError, GroupHandle, GroupMember, GroupOptions, Identity, StateTopicName, Wanted,
 };
 use crate::metrics::Metrics;
-use crate::security::{FileFault, TlsServer, Told, Users};
+use crate::security::{CertificateCallback, FileError, TlsServer, Users};
 use crate::server::{self, Forecasts, ListenerOptions, ListenerSecurity, MirrorService};
 use crate::sync::topics::TopicsError;
 use crate::wire::mirror_rpc::MirrorMember;
@@ -62,7 +62,7 @@ pub enum AppError {
     },
     /// Certificates, users or tokens of a port.
     #[error("cannot use the TLS or login files of a port: {0}")]
-    Files(FileFault),
+    Files(FileError),
     /// Without signals, the process could not stop in order.
     #[error("cannot handle signals")]
     Signals(#[source] io::Error),
@@ -341,7 +341,7 @@ fn secured(
 }
 
 /// Sets the expiry metric of our own certificate.
-fn expiry_observer(metrics: &Metrics, whose: &str) -> Told {
+fn expiry_observer(metrics: &Metrics, whose: &str) -> CertificateCallback {
     let (gauges, whose) = (
         metrics.certificate_expiry_timestamp_seconds.clone(),
         whose.to_owned(),

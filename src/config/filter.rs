@@ -7,22 +7,44 @@ use regex::Regex;
 /// A list of regular expressions, each of which must match a whole name.
 #[derive(Clone, Default)]
 pub struct NamePatterns {
-    patterns: Vec<(String, Regex)>,
+    patterns: Vec<(String, Pattern)>,
+}
+
+/// A regular expression is large and slow to build, so the usual patterns have none.
+#[derive(Clone)]
+enum Pattern {
+    /// `.*`
+    Any,
+    Name,
+    Regex(Regex),
 }
 
 impl NamePatterns {
     /// Adds one pattern. The error is the fault in one line.
     pub fn push(&mut self, pattern: &str) -> Result<(), String> {
-        // Parse the pattern alone first: between the parentheses below, the broken pattern `a)|(b` would be valid.
-        Regex::new(pattern).map_err(|error| reason(&error))?;
-        let whole = Regex::new(&format!("^(?:{pattern})$")).map_err(|error| reason(&error))?;
-        self.patterns.push((pattern.to_owned(), whole));
+        let parsed = if pattern == ".*" {
+            Pattern::Any
+        } else if pattern
+            .chars()
+            .all(|c| c.is_ascii_alphanumeric() || matches!(c, '-' | '_'))
+        {
+            Pattern::Name
+        } else {
+            // Parse the pattern alone first: between the parentheses below, the broken pattern `a)|(b` would be valid.
+            Regex::new(pattern).map_err(|error| reason(&error))?;
+            Pattern::Regex(Regex::new(&format!("^(?:{pattern})$")).map_err(|error| reason(&error))?)
+        };
+        self.patterns.push((pattern.to_owned(), parsed));
         Ok(())
     }
 
     /// True if one of the patterns matches the whole of `name`.
     pub fn matches(&self, name: &str) -> bool {
-        self.patterns.iter().any(|(_, regex)| regex.is_match(name))
+        self.patterns.iter().any(|(text, pattern)| match pattern {
+            Pattern::Any => !name.contains('\n'),
+            Pattern::Name => name == text,
+            Pattern::Regex(regex) => regex.is_match(name),
+        })
     }
 
     /// The patterns as they were written.

@@ -9,7 +9,7 @@ use ring::hmac;
 use tracing::warn;
 
 use crate::config::SecretSource;
-use crate::security::{FileFault, TlsServer, Watched, read_secret};
+use crate::security::{FileError, TlsServer, Watched, read_secret};
 
 /// How the endpoint is secured; by default not at all.
 #[derive(Clone, Debug, Default)]
@@ -31,7 +31,7 @@ impl BearerToken {
     ///
     /// # Errors
     /// If there is no token, or if no header can carry it. A later error of the file is tolerated: the former token stays in use.
-    pub fn new(source: &SecretSource) -> Result<Self, FileFault> {
+    pub fn new(source: &SecretSource) -> Result<Self, FileError> {
         let files = source.file().map(Path::to_owned).into_iter().collect();
         let source = source.clone();
         let fingerprint = Watched::open("token of the http endpoint", files, move || {
@@ -74,11 +74,11 @@ struct Fingerprint {
 }
 
 impl Fingerprint {
-    fn read(source: &SecretSource) -> Result<Self, FileFault> {
-        let token = read_secret(source).map_err(|error| FileFault::new(&error))?;
+    fn read(source: &SecretSource) -> Result<Self, FileError> {
+        let token = read_secret(source).map_err(|error| FileError::new(&error))?;
         // Otherwise every request would be refused, and nobody would know why.
         if !token.expose().bytes().all(|byte| byte.is_ascii_graphic()) {
-            return Err(FileFault {
+            return Err(FileError {
                 message: format!(
                     "{source} holds no bearer token: such a token is one line of printable ASCII without spaces, make one with \
                      openssl rand -hex 32"

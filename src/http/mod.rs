@@ -40,7 +40,7 @@ use self::history::History;
 pub use self::peers::PeerResponse;
 use crate::domain::status::Status;
 use crate::metrics::Metrics;
-use crate::security::{Places, TlsServer};
+use crate::security::{ConnectionLimit, TlsServer};
 
 renamed!(PeerAnswer = PeerResponse);
 
@@ -113,7 +113,7 @@ pub async fn serve(
         token,
         one_at_a_time: Arc::new(Mutex::new(())),
     });
-    let places = Places::new(MAX_CONNECTIONS);
+    let places = ConnectionLimit::new(MAX_CONNECTIONS);
     let mut connections = JoinSet::new();
     loop {
         let accepted = tokio::select! {

@@ -94,7 +94,7 @@ impl Subject<'_> {
                 let limit = self.settings.prefix_limit;
                 let too_high = source_ends.iter().find(|(_, ends)| ends.log_start > limit);
                 found.extend(too_high.map(|(partition, ends)| {
-                    Obstacle::Lasting(format!(
+                    Obstacle::Fatal(format!(
                         "partition {partition} of the source starts at offset {}, and mirror.fill.prefix_limit allows {limit} to be filled \
                          in front of it; nothing was deleted",
                         ends.log_start

@@ -16,7 +16,7 @@ pub(crate) use self::subject::{Settings, Subject, Unknown};
 use crate::domain::failback::recreate::OnDivergence;
 use crate::domain::state_topic::state::PartitionState;
 use crate::domain::status::with_command;
-use crate::takeover::{Takeover, Trouble};
+use crate::takeover::{Takeover, TakeoverError};
 use crate::verify::Surplus;
 
 /// The next thing that happens to a topic whose desired state is MIRRORING.
@@ -109,13 +109,13 @@ impl Subject<'_> {
     ) -> Option<Obstacle> {
         let takeover = takeover?;
         let checked = match takeover.check_uploads(&self.cuts(cuts)).await {
-            refused @ Err(Trouble::Refused(_)) => refused.map(drop),
-            Ok(_) | Err(Trouble::Passing(_)) => takeover.check().await,
+            refused @ Err(TakeoverError::Refused(_)) => refused.map(drop),
+            Ok(_) | Err(TakeoverError::Passing(_)) => takeover.check().await,
         };
-        let Err(Trouble::Refused(message)) = checked else {
+        let Err(TakeoverError::Refused(message)) = checked else {
             return None;
         };
-        Some(Obstacle::Lasting(with_command(
+        Some(Obstacle::Fatal(with_command(
             &message,
             &self.settings.mirror,
             self.name,

@@ -20,7 +20,7 @@ pub(crate) enum Obstacle {
     /// The destination refuses the step for another reason. truemirror goes on by itself when this changes.
     Refused(String),
     /// An operator must change the configuration.
-    Lasting(String),
+    Fatal(String),
 }
 
 /// The resource of an ACL.
@@ -33,9 +33,9 @@ pub(crate) enum Resource {
 
 impl Obstacle {
     /// The obstacle with its remedy. `grant` makes the command for a side, operations, and the arguments that name the resource.
-    pub(crate) fn in_words(&self, grant: impl Fn(Side, &[&str], &[&str]) -> String) -> String {
+    pub(crate) fn message(&self, grant: impl Fn(Side, &[&str], &[&str]) -> String) -> String {
         match self {
-            Self::Refused(message) | Self::Lasting(message) => message.clone(),
+            Self::Refused(message) | Self::Fatal(message) => message.clone(),
             Self::Right {
                 side,
                 operations,

@@ -14,9 +14,9 @@ use crate::domain::state_topic::state::{DesiredState, PartitionState};
 use crate::domain::state_topic::values::{DataLoss, MirrorPartition, PartitionValue};
 use crate::wire::error_code::ErrorCode;
 use crate::wire::mirror_rpc::{
-    DeleteClusterMirrorRequest, MirrorAnswer, MirrorTopicName, MirrorTopicResult,
+    DeleteClusterMirrorRequest, MirrorResponse, MirrorTopicName, MirrorTopicResult,
     PauseMirrorTopicsRequest, RecoverMirrorTopicsRequest, ResumeMirrorTopicsRequest,
-    StartMirrorTopicsRequest, StopMirrorTopicsRequest, TopicAnswer,
+    StartMirrorTopicsRequest, StopMirrorTopicsRequest, TopicsResponse,
 };
 use crate::wire::schema::Request;
 
@@ -38,7 +38,7 @@ pub(super) fn topic_result(name: Arc<str>, outcome: Result<(), Failure>) -> Mirr
 
 /// Makes the response of a changing call: an error of the whole call, or one result for each topic. The first error of a topic also stands
 /// at the top, as in KIP-1279's prototype.
-pub(super) fn topic_response<A: TopicAnswer>(
+pub(super) fn topic_response<A: TopicsResponse>(
     outcome: Result<Vec<MirrorTopicResult>, Failure>,
 ) -> A {
     match outcome {
@@ -114,7 +114,7 @@ impl MirrorService {
     /// either it was forwarded before, or its sender has checked it against the state up to this offset.
     pub(super) async fn forward<R: ForMirror>(&self, request: &R) -> Option<R::Response>
     where
-        R::Response: MirrorAnswer,
+        R::Response: MirrorResponse,
     {
         if request.validation_offset() >= 0 {
             return None;
@@ -174,7 +174,7 @@ impl MirrorService {
         change: TopicChange,
     ) -> R::Response
     where
-        R::Response: TopicAnswer,
+        R::Response: TopicsResponse,
     {
         if let Some(response) = self.forward(request).await {
             return response;

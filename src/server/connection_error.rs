@@ -9,7 +9,7 @@ use tokio::time::Instant;
 use tracing::warn;
 
 use crate::metrics::Metrics;
-use crate::security::{NoPlace, TlsFault};
+use crate::security::{ConnectionLimitError, TlsError};
 use crate::wire::bounded::DecodeError;
 use crate::wire::frame::FrameLengthError;
 
@@ -34,7 +34,7 @@ pub(super) enum ConnectionError {
     Http,
     /// Another protocol than TLS, or a handshake that failed.
     #[error("no TLS connection: {0}; the listener speaks TLS ([listener.tls])")]
-    TlsHandshake(TlsFault),
+    TlsHandshake(TlsError),
     /// A TLS handshake that takes too long.
     #[error(
         "the TLS handshake was not done within {after:?}; the listener speaks TLS ([listener.tls])"
@@ -98,11 +98,11 @@ pub(super) enum ConnectionError {
     ConnectionsOfAddress { limit: usize },
 }
 
-impl From<NoPlace> for ConnectionError {
-    fn from(none: NoPlace) -> Self {
+impl From<ConnectionLimitError> for ConnectionError {
+    fn from(none: ConnectionLimitError) -> Self {
         match none {
-            NoPlace::AllTaken { limit } => Self::Connections { limit },
-            NoPlace::AllOfAddress { limit } => Self::ConnectionsOfAddress { limit },
+            ConnectionLimitError::AllTaken { limit } => Self::Connections { limit },
+            ConnectionLimitError::AllOfAddress { limit } => Self::ConnectionsOfAddress { limit },
         }
     }
 }

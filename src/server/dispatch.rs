@@ -174,7 +174,7 @@ impl<S: Service> Dispatch<S> {
 
     fn not_allowed<R: Request>(&self) -> R::Response
     where
-        R::Response: MirrorAnswer,
+        R::Response: MirrorResponse,
     {
         let role = if changes(R::API_KEY) {
             "operator"
@@ -196,7 +196,7 @@ impl<S: Service> Dispatch<S> {
         work: impl Future<Output = R::Response> + Send + 'static,
     ) -> BoxFuture<'static, ResponseFrame>
     where
-        R::Response: MirrorAnswer,
+        R::Response: MirrorResponse,
     {
         let (limit, peer, metrics) = (self.answer_timeout, self.peer, self.metrics.clone());
         let access = self.access.clone();

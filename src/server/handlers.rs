@@ -19,7 +19,7 @@ use crate::wire::error_code::ErrorCode;
 use crate::wire::mirror_rpc::{
     DeleteClusterMirrorRequest, DeleteClusterMirrorResponse, DescribeClusterMirrorsRequest,
     DescribeClusterMirrorsResponse, LastMirrorEpochPartition, LastMirrorEpochResult,
-    ListClusterMirrorsRequest, ListClusterMirrorsResponse, ListedMirror, MirrorAnswer,
+    ListClusterMirrorsRequest, ListClusterMirrorsResponse, ListedMirror, MirrorResponse,
     PauseMirrorTopicsRequest, PauseMirrorTopicsResponse, ReadMirrorStatesRequest,
     ReadMirrorStatesResponse, ReadMirrorStatesTopicResult, RecoverMirrorTopicsRequest,
     RecoverMirrorTopicsResponse, ResumeMirrorTopicsRequest, ResumeMirrorTopicsResponse,
@@ -282,7 +282,7 @@ impl Service for MirrorService {
 }
 
 /// The response to a malformed request.
-fn malformed<R: MirrorAnswer>() -> R {
+fn malformed<R: MirrorResponse>() -> R {
     let message = "names must have 1 to 249 characters, partitions must not be negative, and states must be known";
     R::refused(ErrorCode::INVALID_REQUEST, Some(message.into()))
 }

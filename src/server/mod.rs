@@ -42,7 +42,7 @@ pub use self::service::Service;
 use crate::config::Limits;
 use crate::host::{Listener, Stream};
 use crate::metrics::Metrics;
-use crate::security::{Place, Places, TlsServer};
+use crate::security::{ConnectionLimit, ConnectionPermit, TlsServer};
 
 /// The bounds of the listener.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -117,7 +117,7 @@ pub(crate) async fn serve_port<S: Service>(
     let security = Arc::new(security);
     let (mut reloading, mut next_reload) = (None, Instant::now() + USERS_RELOAD_INTERVAL);
     let error_log = Arc::new(ErrorLog::new(metrics.clone()));
-    let places = Places::new(options.connections);
+    let places = ConnectionLimit::new(options.connections);
     let mut connections = JoinSet::new();
     loop {
         let accepted = tokio::select! {
@@ -236,12 +236,12 @@ const DRAIN: Duration = Duration::from_secs(2);
 /// A connection that counts as open until it is dropped.
 #[derive(Debug)]
 struct Open {
-    _place: Place,
+    _place: ConnectionPermit,
     metrics: Metrics,
 }
 
 impl Open {
-    fn new(place: Place, metrics: &Metrics) -> Self {
+    fn new(place: ConnectionPermit, metrics: &Metrics) -> Self {
         metrics.listener_connections.inc();
         Self {
             _place: place,

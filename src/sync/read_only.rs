@@ -20,7 +20,7 @@ use crate::domain::access::acls::AclRule;
 use crate::domain::error_chain::chain;
 use crate::domain::state_topic::values::TopicValue;
 use crate::domain::status::JobName;
-use crate::domain::topics::read_only::{ReadOnlyChanges, ReadOnlyPolicy, Wish, rule, wish};
+use crate::domain::topics::read_only::{AclAction, ReadOnlyChanges, ReadOnlyPolicy, rule, wish};
 use crate::domain::types::BrokerId;
 use crate::kafka::acls::{ACLS_AT_ONCE, create_acls, delete_acls, describe_acls_like};
 use crate::kafka::admin::Refusal;
@@ -322,13 +322,14 @@ impl Job {
                 .iter()
                 .map(move |(topic, value, is_held)| (topic, wish(denies, value, *is_held)))
         };
-        if desired(denies).all(|(_, wish)| wish == Wish::Nothing) {
+        if desired(denies).all(|(_, wish)| wish == AclAction::Nothing) {
             self.checks.open.clear();
             self.checks.next = now + interval;
             self.context.jobs.rest(JobName::ReadOnly);
             return None;
         }
-        let open = desired(denies).filter(|(_, wish)| matches!(wish, Wish::Deny | Wish::Lift));
+        let open =
+            desired(denies).filter(|(_, wish)| matches!(wish, AclAction::Deny | AclAction::Lift));
         let open = open.map(|(topic, _)| Arc::clone(topic)).collect();
         if !self.checks.is_due(open, now, interval) {
             return None;
@@ -393,7 +394,7 @@ impl Job {
     async fn work<'t>(
         &self,
         denies: bool,
-        desired: impl Iterator<Item = (&'t Arc<str>, Wish)> + Send,
+        desired: impl Iterator<Item = (&'t Arc<str>, AclAction)> + Send,
     ) -> Result<(), AclError> {
         let connection = self.context.destination.any(Lane::Control).await?;
         let there = if denies {

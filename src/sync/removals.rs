@@ -233,8 +233,6 @@ fn described(topic_name: Arc<str>, removal: Removal) -> TopicRemoval {
         is_exact: removal.amount.is_exact,
         only_at_destination: number(removal.amount.only_at_destination),
         cuts: cuts.collect(),
-        obstacles: obstacles
-            .map(|one| one.in_words(grant_all).into())
-            .collect(),
+        obstacles: obstacles.map(|one| one.message(grant_all).into()).collect(),
     }
 }

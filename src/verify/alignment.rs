@@ -10,7 +10,9 @@ use super::{BothTopics, VerifyOptions, read_ends};
 use crate::domain::append::is_of_truemirror;
 use crate::domain::error_chain::chain;
 use crate::domain::partition::Hidden;
-use crate::domain::records::align::{AlignFailure, Ends, FirstLook, Ownership, Shared, first_look};
+use crate::domain::records::align::{
+    AlignFailure, Ends, InitialCheck, Ownership, Shared, first_look,
+};
 use crate::domain::types::{LeaderEpoch, ProducerId, TopicId, TopicPartition};
 use crate::kafka::admin::describe_configs;
 use crate::kafka::cluster::{Cluster, Lane, Side};
@@ -27,7 +29,7 @@ const PROOF_BYTES: usize = 64 << 10;
 
 /// The partition to compare, and what is known of it.
 #[derive(Clone, Debug)]
-pub(crate) struct Question {
+pub(crate) struct Request {
     pub(crate) source: Cluster,
     pub(crate) destination: Cluster,
     pub(crate) partition: TopicPartition,
@@ -97,7 +99,7 @@ impl<E: std::error::Error + 'static> From<E> for AlignError {
 }
 
 /// Compares the two logs: the end of the destination's log, or all of it if that end has batches of other producers.
-pub(crate) async fn align(request: Question) -> Alignment {
+pub(crate) async fn align(request: Request) -> Alignment {
     match request.compare().await {
         Ok(agreed) => Alignment::Equal(agreed),
         Err(AlignError::Differs(failure)) => Alignment::Stop(failure),
@@ -131,7 +133,7 @@ pub(crate) async fn writer_at(
     Ok(batch.map(|batch| batch.producer_id))
 }
 
-impl Question {
+impl Request {
     async fn compare(&self) -> Result<Agreed, AlignError> {
         let leader_epoch = self.source_leader_epoch();
         let ends = self.ends().await?;
@@ -235,13 +237,13 @@ impl Question {
         };
         let judged = self.shared.without_removed(ends);
         let from = match first_look(&judged, ahead_by.unwrap_or(ProducerId::NONE)) {
-            FirstLook::Empty => return Ok(agreed),
-            FirstLook::Stop(failure) => return Err(AlignError::Differs(failure)),
-            FirstLook::Below => {
+            InitialCheck::Empty => return Ok(agreed),
+            InitialCheck::Stop(failure) => return Err(AlignError::Differs(failure)),
+            InitialCheck::Below => {
                 agreed.unread = start >= end || self.is_prefix(start).await?;
                 end
             }
-            FirstLook::Compare { from } => self.shared.compared_from(from, end),
+            InitialCheck::Compare { from } => self.shared.compared_from(from, end),
         };
         let mut is_proved = false;
         if from < end {

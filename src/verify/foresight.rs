@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::alignment::{Alignment, Question, align};
+use super::alignment::{Alignment, Request, align};
 use super::{BothTopics, VerifyOptions, read_ends};
 use crate::domain::append::producer_id;
 use crate::domain::failback::history::stopped_ends;
@@ -34,7 +34,7 @@ impl BothTopics<'_> {
         let place = usize::try_from(partition.partition).ok();
         let own = place.and_then(|place| shared.get(place).copied());
         let own = own.unwrap_or_default();
-        let request = Question {
+        let request = Request {
             source: self.source.clone(),
             destination: self.destination.clone(),
             partition: partition.clone(),

@@ -5,7 +5,7 @@ use crate::config::{ConfigErrors, Security};
 use crate::kafka::cluster::ClusterError;
 use crate::kafka::connect::ConnectError;
 use crate::kafka::errors::LoginError;
-use crate::security::TlsFault;
+use crate::security::TlsError;
 
 /// Keys whose values stand without quotes: a truth value and lists.
 const NOT_TEXTS: [&str; 3] = ["verify_hostname", "oauth_token_command", "oauth_extensions"];
@@ -141,11 +141,11 @@ pub(super) fn missing_setting(error: &ClusterError, keys: &Keys) -> Option<Missi
     match source {
         ConnectError::Setup { .. } if !keys.tls && keys.is_open() => Some(MissingSetting::Tls),
         ConnectError::Tls { source, .. } => match source {
-            TlsFault::Certificate { .. } => Some(MissingSetting::Authority),
-            TlsFault::Refused { .. } => Some(MissingSetting::Certificate),
+            TlsError::Certificate { .. } => Some(MissingSetting::Authority),
+            TlsError::Refused { .. } => Some(MissingSetting::Certificate),
             // Without a file the authorities of the system are read, and there can be none.
-            TlsFault::Files(_) if keys.get("ca_file").is_none() => Some(MissingSetting::Authority),
-            TlsFault::Files(_) => Some(MissingSetting::Files),
+            TlsError::Files(_) if keys.get("ca_file").is_none() => Some(MissingSetting::Authority),
+            TlsError::Files(_) => Some(MissingSetting::Files),
             _ => None,
         },
         ConnectError::Login { source, .. } => match &**source {
@@ -265,7 +265,7 @@ mod tests {
             offered: offered.to_owned(),
         };
         let (plain, over_tls) = (keys(&[]), keys(&[("protocol", "SSL")]));
-        let refused = TlsFault::Refused {
+        let refused = TlsError::Refused {
             alert: String::new(),
             why: "",
         };
@@ -282,12 +282,12 @@ mod tests {
                 Some(MissingSetting::Login),
             ),
             (
-                tls(TlsFault::Certificate { why: String::new() }),
+                tls(TlsError::Certificate { why: String::new() }),
                 &over_tls,
                 Some(MissingSetting::Authority),
             ),
             (tls(refused), &over_tls, Some(MissingSetting::Certificate)),
-            (tls(TlsFault::NotTls), &over_tls, None),
+            (tls(TlsError::NotTls), &over_tls, None),
             (
                 login(offers("GSSAPI, PLAIN, SCRAM-SHA-256")),
                 &plain,

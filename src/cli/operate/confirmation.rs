@@ -77,8 +77,13 @@ impl TopicCommand<'_> {
         let Some(previewer) = Previewer::find(self.server, self.mirror, starts).await? else {
             return Ok(MirrorRemovals::default());
         };
-        let accepted = self.send(topics, true).await?.topics.into_iter();
-        let accepted = accepted.filter(|topic| topic.error_code.is_none());
+        let outcome = self.send(topics, true).await?;
+        // A dry run that was refused as a whole would hide the removals.
+        outcome.accepted_count(self.mirror)?;
+        let accepted = outcome
+            .topics
+            .into_iter()
+            .filter(|topic| topic.error_code.is_none());
         let names: Vec<Arc<str>> = accepted.map(|topic| topic.name).collect();
         let removals = previewer.removals(&names).await;
         let text = removal_text(&removals, self.dry_run);

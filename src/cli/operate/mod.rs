@@ -32,7 +32,7 @@ use crate::config::NamePatterns;
 use crate::host;
 use crate::wire::mirror_rpc::{
     DeleteClusterMirrorRequest, DescribeClusterMirrorsRequest, ListClusterMirrorsRequest,
-    MirrorAnswer,
+    MirrorResponse,
 };
 
 /// Pause between two refreshes of `describe --watch`.

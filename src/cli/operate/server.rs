@@ -17,7 +17,7 @@ use crate::kafka::dial::Secured;
 use crate::kafka::peer::connect;
 use crate::wire::error_code::ErrorCode;
 use crate::wire::mirror_rpc::{
-    DescribeClusterMirrorsRequest, DescribeClusterMirrorsResponse, MirrorAnswer,
+    DescribeClusterMirrorsRequest, DescribeClusterMirrorsResponse, MirrorResponse,
 };
 use crate::wire::schema::Request;
 
@@ -220,7 +220,7 @@ impl Server {
     /// The response, also if it is an error. Retries until the time limit while the coordinator moves or loads.
     pub(super) async fn call<R: Request>(&self, request: &R) -> Result<R::Response, OperateError>
     where
-        R::Response: MirrorAnswer,
+        R::Response: MirrorResponse,
     {
         let deadline = Instant::now() + self.timeout;
         loop {

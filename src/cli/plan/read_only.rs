@@ -10,7 +10,9 @@ use crate::cli::survey::{Pair, SurveyError};
 use crate::cli::tools::Tools;
 use crate::domain::access::acls::AclRule;
 use crate::domain::state_topic::values::TopicValue;
-use crate::domain::topics::read_only::{ReadOnlyPolicy, Wish, probe_group, rule, topic_of, wish};
+use crate::domain::topics::read_only::{
+    AclAction, ReadOnlyPolicy, probe_group, rule, topic_of, wish,
+};
 use crate::kafka::acls::no_super_user;
 
 const WHAT: &str = "read-only acl";
@@ -76,23 +78,23 @@ async fn proof_of_no_super_user(pair: &Pair<'_>) -> Result<Option<String>, Surve
 fn row_of_ours(
     mirror: &str,
     topic: &Arc<str>,
-    wish: Wish,
+    wish: AclAction,
     there: &BTreeSet<AclRule>,
     tools: &Tools,
 ) -> Row {
     let rule = rule(topic);
     let is_there = there.contains(&rule);
     let (action, message) = match wish {
-        Wish::Keep | Wish::Deny if is_there => (
+        AclAction::Keep | AclAction::Deny if is_there => (
             Action::Leave,
             "created by truemirror, which removes it when you stop the topic",
         ),
-        Wish::Keep | Wish::Deny => (
+        AclAction::Keep | AclAction::Deny => (
             Action::Create,
             "another program removed it; truemirror removes it when you stop the topic",
         ),
-        Wish::Lift => (Action::Remove, "mirror.read_only is now \"detect\""),
-        Wish::Nothing => (
+        AclAction::Lift => (Action::Remove, "mirror.read_only is now \"detect\""),
+        AclAction::Nothing => (
             Action::Remove,
             "when all partitions of the topic are stopped",
         ),
@@ -159,10 +161,10 @@ mod tests {
         let topic: Arc<str> = "t".into();
         let there = BTreeSet::from([rule(&topic)]);
         for (wish, there, action) in [
-            (Wish::Keep, &there, Action::Leave),
-            (Wish::Keep, &BTreeSet::new(), Action::Create),
-            (Wish::Lift, &there, Action::Remove),
-            (Wish::Nothing, &there, Action::Remove),
+            (AclAction::Keep, &there, Action::Leave),
+            (AclAction::Keep, &BTreeSet::new(), Action::Create),
+            (AclAction::Lift, &there, Action::Remove),
+            (AclAction::Nothing, &there, Action::Remove),
         ] {
             let row = row_of_ours("m", &topic, wish, there, &tools());
             assert_eq!(row.action, action, "{wish:?}");

@@ -189,7 +189,7 @@ pub(super) struct Pair<'p> {
 impl Pair<'_> {
     /// An obstacle to a deletion or a cut, with the command that removes it.
     pub(super) fn explain(&self, error: &removal::Obstacle) -> String {
-        error.in_words(|side, operations, resources| match side {
+        error.message(|side, operations, resources| match side {
             Side::Source => self.source.tools.grant(operations, resources),
             Side::Destination => self.destination.tools.grant(operations, resources),
         })

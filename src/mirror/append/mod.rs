@@ -3,7 +3,7 @@
 
 mod back_off;
 mod errors;
-mod holes;
+pub(super) mod holes;
 mod join;
 mod lane;
 mod leaders;
@@ -17,8 +17,6 @@ use std::time::Duration;
 use rustc_hash::FxHashMap;
 
 pub(super) use self::errors::{failed, foreign_writer_read};
-#[cfg(test)]
-pub(super) use self::holes::fill;
 use self::lane::ProduceLane;
 pub(super) use self::leaders::{follow_leaders, give_up_responses, resumed};
 pub(super) use self::markers::Markers;

@@ -17,7 +17,7 @@ use crate::kafka::append::classify;
 use crate::kafka::connection::{Connection, RequestError};
 use crate::mirror::context::Context;
 use crate::mirror::effects::Effects;
-use crate::mirror::keys::{LaneKey, PartitionKey};
+use crate::mirror::keys::PartitionKey;
 use crate::mirror::memory::Memory;
 use crate::mirror::partition::{Entry, Partition, Partitions};
 use crate::mirror::response::{BatchOutcome, Produced, Response, SentBatch};

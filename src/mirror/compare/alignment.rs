@@ -12,7 +12,7 @@ use crate::mirror::effects::Effects;
 use crate::mirror::keys::{FetcherKey, Tag};
 use crate::mirror::partition::{Partition, Partitions};
 use crate::mirror::response::Response;
-use crate::verify::alignment::{Alignment, Question, align};
+use crate::verify::alignment::{Alignment, Request, align};
 
 /// The maximum number of comparisons at the same time for one pair of leaders. Each comparison reads up to 1 MiB from both sides. The limit
 /// is for each pair, so that a slow broker does not delay the comparisons of others.
@@ -108,12 +108,12 @@ impl Aligner {
     }
 }
 
-fn request(partition: &Partition, end: i64, cx: &Context) -> Question {
+fn request(partition: &Partition, end: i64, cx: &Context) -> Request {
     let (shared, generations) = (
         partition.shared(cx),
         0..=partition.recorded().value().producer_generation,
     );
-    Question {
+    Request {
         source: cx.parts.source.clone(),
         destination: cx.parts.destination.clone(),
         partition: partition.name().clone(),

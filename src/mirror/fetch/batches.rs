@@ -14,7 +14,7 @@ use crate::mirror::context::Context;
 use crate::mirror::effects::Effects;
 use crate::mirror::memory::{Held, Memory};
 use crate::mirror::partition::{Partition, Queued};
-use crate::wire::batch::{BatchError, BatchFault, RawBatch};
+use crate::wire::batch::{BatchError, BatchErrorKind, RawBatch};
 use crate::wire::recode::{Piece, RecodeError, RecodeLimits, recode};
 use crate::wire::records::RecordsError;
 
@@ -80,13 +80,13 @@ pub(super) fn damaged(
     effects: &mut Effects,
 ) {
     let offset = partition.queue().reading().offset;
-    let advice = if matches!(error.fault, BatchFault::LegacyFormat { .. }) {
+    let advice = if matches!(error.fault, BatchErrorKind::LegacyFormat { .. }) {
         "truemirror mirrors format 2 (Kafka 0.11 and later); exclude the topic"
     } else {
         partition.metrics().corrupt_batches.inc_by(1);
         "check disk, memory and network of the source broker"
     };
-    if matches!(error.fault, BatchFault::Crc { .. })
+    if matches!(error.fault, BatchErrorKind::Crc { .. })
         && partition.queue_mut().reading_mut().is_damaged()
     {
         let name = partition.name();

@@ -346,7 +346,7 @@ impl Harness {
 
     /// Begins to fill the next hole. The lanes of a harness never connect, so they do not do it.
     pub(super) fn fill(&mut self, key: PartitionKey) {
-        self.with(key, append::fill);
+        self.with(key, append::holes::fill);
     }
 
     /// The same, and the destination's log ends in front of the hole.

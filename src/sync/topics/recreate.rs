@@ -16,7 +16,7 @@ use super::reasons::{self, begin_anew, give_up, partition_states, show_obstacle}
 use super::rescue::{Which, save_records};
 use super::step_error::{StepError, refused};
 use super::truncate::{REMOVED, RepairError, check_later_steps, foresee_truncation, truncate};
-use crate::domain::failback::recreate::{Next, OnDivergence, Repair, Scene, divergence, next};
+use crate::domain::failback::recreate::{Inputs, Next, OnDivergence, Repair, divergence, next};
 use crate::domain::records::align::Shared;
 use crate::domain::state_topic::state::DesiredState;
 use crate::domain::state_topic::values::TopicValue;
@@ -75,7 +75,7 @@ async fn act(
         let remembered = context.read_record(topic).await?.unwrap_or_default();
         let partitions = partition_states(context, topic).await?;
         let there = at_destination(context, topic).await?;
-        let step = next(&Scene {
+        let step = next(&Inputs {
             policy: context.settings.on_divergence,
             desired: remembered.desired,
             marked: remembered.recreating,

@@ -14,7 +14,7 @@ use crate::domain::state_topic::state::DesiredState;
 use crate::domain::types::TopicId;
 use crate::removal::{self, Extent, Subject, Unknown};
 use crate::sync::rights::grant_all;
-use crate::takeover::{Takeover, Trouble};
+use crate::takeover::{Takeover, TakeoverError};
 use crate::verify::Surplus;
 
 /// Rounds until no partition has a surplus. The end of a log can have the end of an earlier transaction, which is then removed, too.
@@ -54,15 +54,12 @@ pub(super) async fn check_later_steps(
     extent: Extent<'_>,
 ) -> Result<(), RepairError> {
     let obstacles = Box::pin(subject.obstacles(extent)).await?;
-    let message: Vec<String> = obstacles
-        .iter()
-        .map(|one| one.in_words(grant_all))
-        .collect();
+    let message: Vec<String> = obstacles.iter().map(|one| one.message(grant_all)).collect();
     if message.is_empty() {
         Ok(())
     } else if obstacles
         .iter()
-        .any(|one| matches!(one, removal::Obstacle::Lasting(_)))
+        .any(|one| matches!(one, removal::Obstacle::Fatal(_)))
     {
         Err(RepairError::Fatal(message.join("; ")))
     } else {
@@ -70,11 +67,11 @@ pub(super) async fn check_later_steps(
     }
 }
 
-impl From<Trouble> for RepairError {
-    fn from(failure: Trouble) -> Self {
+impl From<TakeoverError> for RepairError {
+    fn from(failure: TakeoverError) -> Self {
         match failure {
-            Trouble::Passing(message) => Self::Retriable(StepError::Waiting(message)),
-            Trouble::Refused(message) => Self::Fatal(message),
+            TakeoverError::Passing(message) => Self::Retriable(StepError::Waiting(message)),
+            TakeoverError::Refused(message) => Self::Fatal(message),
         }
     }
 }
@@ -119,7 +116,7 @@ fn may_cut(
     context: &Context,
     topic: &Arc<str>,
     topic_id: TopicId,
-) -> BoxFuture<'static, Result<(), Trouble>> {
+) -> BoxFuture<'static, Result<(), TakeoverError>> {
     let (states, mirror, name) = (
         context.states.clone(),
         Arc::clone(&context.mirror),
@@ -136,7 +133,7 @@ fn may_cut(
             Ok(_) => "the topic was paused or stopped before its records were removed".to_owned(),
             Err(reason) => format!("this process may not remove records now: {reason}"),
         };
-        Err(Trouble::Passing(message))
+        Err(TakeoverError::Passing(message))
     })
 }
 
