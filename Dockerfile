@@ -5,7 +5,7 @@
 #   docker run --read-only --cap-drop ALL --security-opt no-new-privileges ...     with the least rights
 #   docker run -v $PWD/truemirror:/etc/truemirror:ro truemirror verify             runs another command
 #
-# More: docs/install.md#container. The base images have full versions and no digests, so that tests/dockerfile.rs can check this file
+# More: docs/install.md#container. The base images have full versions and no digests, so that tests/repository/packaging/dockerfile.rs can check this file
 # without a registry.
 
 FROM rust:1.95.0-bookworm AS build

@@ -8,35 +8,34 @@
 //! source leader --Fetch--> fetcher --> plan --> queue --> append machine --> lane --Produce--> destination leader
 //! ```
 //!
-//! 1. A fetcher (`mirror/fetching.rs`) asks a source broker for all partitions that one destination broker leads. Answers are raw batches up
-//!    to the last stable offset. Partitions that are behind have requests of their own (`mirror/backlog.rs`, [`domain::throughput::fetch_sizes`]).
-//! 2. [`domain::records::plan`] compares the batches of a partition with the next offset to fetch: append the batch, encode it again, or fill a hole.
-//! 3. The queue of the partition (`mirror/queue.rs`) holds batches and holes. `limits.memory` bounds it.
-//! 4. [`domain::append`] decides what may be sent: a batch with the next sequence, control records for a hole, or a question to the
-//!    destination's leader first.
-//! 5. Small batches of a partition that wait together become a single batch (`mirror/joining.rs`).
-//! 6. A lane (`mirror/appending.rs`) sends one Produce request for many partitions. The answers go back to the append machines.
-//!    A backlog waits while the broker answers late ([`domain::throughput::back_off`]).
+//! 1. A fetcher (`mirror/fetch`) sends one request to a source broker for all partitions that one destination broker leads. The response has
+//!    raw batches up to the last stable offset. Partitions that are behind have requests of their own (`mirror/fetch/backlog.rs`).
+//! 2. [`domain::plan`] compares the batches of a partition with the next offset to fetch: append the batch, encode it again, or fill a hole.
+//! 3. The queue of the partition (`mirror/partition/queue.rs`) holds batches and holes. `limits.memory` bounds it.
+//! 4. [`domain::append`] decides the next request: a batch with the next sequence, control records for a hole, or a read of the
+//!    destination's log first.
+//! 5. Small batches of a partition that wait together become a single batch (`mirror/append/join.rs`).
+//! 6. A lane (`mirror/append`) sends one Produce request for many partitions. The responses go back to the append machines. A backlog waits
+//!    while the broker responds late ([`domain::back_off`]).
 //!
-//! One task for each mirror owns all of its partitions ([`mirror`]). Each question to a broker is a future of this task, and its answer is an
-//! event. A slow broker delays only its own partitions, and no partition needs a lock.
+//! One task for each mirror owns all of its partitions ([`mirror`]). Its parts have private state and do not call each other:
+//! `mirror/mod.rs` routes their effects. A slow broker delays only its own partitions, and no partition needs a lock.
 //!
 //! # The way of a state change
 //!
 //! ```text
-//! operator --> server --> coordinator: decide, append, apply, answer --> __mirror_state --> read model of every process
+//! operator --> server --> coordinator: decide, append, apply, respond -> __mirror_state --> read model of every process
 //!                              ^                                                                     |
 //!                              +------------- owner: writes the states of its partitions <-----------+
 //! ```
 //!
 //! 1. `truemirror pause` reaches any process ([`server`]). The process forwards it to the coordinator of the mirror.
-//! 2. The coordinator makes records of the request ([`domain::shard`]), appends them to the state topic, applies them and answers
+//! 2. The coordinator makes records of the request ([`domain::shard`]), appends them to the state topic, applies them and responds
 //!    ([`coordinator`]).
-//! 3. Every process reads the whole state topic. The owner of a partition sees the new wish.
-//! 4. The owner has the life of the partition as one value ([`domain::partition::State`]): aligning, copying, draining, stopping or failed. Each
-//!    of these states has the data that only this state needs.
-//! 5. [`domain::partition`] decides the next step from this life, the wish and the state topic: write PAUSING first, await the last answers,
-//!    write PAUSED. [`mirror`] takes the step and reports the answers.
+//! 3. Every process reads the whole state topic. The owner of a partition sees the new desired state (`mirror/state_reader.rs`).
+//! 4. `Lifecycle::on` (`domain/partition/lifecycle.rs`) takes this event, changes the [state](domain::partition::State) of the partition,
+//!    and returns effects: write PAUSING first, await the last responses, write PAUSED. No other code can change this state.
+//! 5. `mirror/state_writer.rs` sends the writes. Their responses are the next events.
 //!
 //! A state is written before its effect. FAILED is the exception: the partition stands still first.
 //!
@@ -46,20 +45,25 @@
 //! a loop of its own ([`sync::jobs`]). All processes are members of one Kafka group ([`kafka::group`]). [`domain::assign`] gives each partition
 //! to the process beside its leader.
 //!
-//! # The way back
+//! # Where to find it
 //!
-//! | question | file |
+//! | subject | file |
 //! |---|---|
-//! | Who wrote which offsets, and where did a mirror stop? | `domain/failback/history.rs`; `coordinator/earlier.rs` reads both state topics |
-//! | Does an existing topic continue? | `verify/alignment.rs` |
-//! | Which records would `on_divergence` remove, and is every later step allowed? | `removal` |
-//! | Which commits at the destination are truemirror's own? | `domain/groups/own_commits.rs`; `sync/inherited.rs` moves groups back after a cut |
-//! | Which configs of the source are held by another mirror? | `coordinator/upstream.rs` |
-//! | Which new partitions does a stop copy first? | `domain/failover/additions.rs` |
+//! | An open transaction is held back | `mirror/fetch/transactions.rs` |
+//! | A stop finds the source dead | `mirror/stop/source_liveness.rs` |
+//! | A stop copies new partitions first | `domain/failover/additions.rs` |
+//! | A topic is created | `sync/topics/create.rs` |
+//! | A group offset is committed | `sync/groups/commit.rs`; `sync/groups/inherited.rs` moves groups back after a truncation |
+//! | The commits at the destination that are truemirror's own | `domain/groups/own_commits.rs` |
+//! | A new SASL login | `kafka/login`; its messages go into `wire/sasl`, its keys into `config/security.rs` |
+//! | The writer of each offset, and the end of an earlier mirror | `domain/failback/history.rs`; `coordinator/earlier.rs` reads both state topics |
+//! | An existing topic continues | `verify/alignment.rs` |
+//! | The records that `on_divergence` would remove, and the rights for every later step | `removal` |
+//! | The configs of the source that another mirror holds | `coordinator/upstream.rs` |
 //!
 //! # Laws
 //!
-//! 0. **Decide, append, apply, answer.** A pure function makes records of a request. State changes only through records in the log. No answer
+//! 0. **Decide, append, apply, respond.** A pure function makes records of a request. State changes only through records in the log. No response
 //!    leaves before.
 //! 1. **Ask the destination where to resume.** A cursor advances only on an acknowledged append.
 //! 2. **The log owns the truth; memory is a cache.** After an append with an unknown outcome: forget, ask, go on.
@@ -69,28 +73,28 @@
 //!
 //! # Who may import whom
 //!
-//! `tests/tidy.rs` enforces this table.
+//! `tests/repository/tidy` enforces this table.
 //!
 //! | module | duty | may import |
 //! |---|---|---|
 //! | `main` | command line, logging, exit code | everything |
-//! | [`app`] | builds, starts and stops the parts | everything below |
+//! | [`app`] | builds, starts and stops the parts | everything below but [`cli`] and [`verify`] |
 //! | [`cli`] | the commands, one file or directory for each; `survey` reads both clusters for `check` and `plan` | [`config`], [`coordinator`] (reads the state topic), [`domain`], [`kafka`], `removal`, [`security`], [`takeover`], [`verify`], [`wire`] |
-//! | [`http`] | metrics, health, status, the status page; changes nothing | [`config`], [`domain`], [`metrics`], [`mirror`], [`security`], [`wire`] |
+//! | [`http`] | metrics, health, status, the status page; changes nothing | [`config`], [`domain`], [`metrics`], [`security`], [`wire`] |
 //! | [`mirror`] | the data path of one mirror | [`config`], [`coordinator`], [`domain`], [`kafka`], [`metrics`], [`verify`], [`wire`] |
 //! | [`sync`] | topics, partitions, configs, groups, ACLs, quotas | [`config`], [`coordinator`], [`domain`], [`kafka`], [`metrics`], `removal`, [`rescue`], [`takeover`], [`verify`], [`wire`] |
 //! | `removal` | which records `on_divergence` would remove, and whether every later step is allowed; changes nothing | [`config`], [`domain`], [`kafka`], [`rescue`], [`takeover`], [`verify`], [`wire`] |
 //! | [`rescue`] | saves the records that only the destination has, before their log is deleted | [`domain`], [`kafka`], [`wire`] |
-//! | [`coordinator`] | the state topic: who decides, and what it says | [`config`], [`domain`], [`kafka`], [`metrics`], [`wire`] |
+//! | [`coordinator`] | the state topic: who decides, and what it says | [`domain`], [`kafka`], [`metrics`], [`wire`] |
 //! | [`server`] | the listener for other processes and operators | [`config`], [`coordinator`], [`domain`], [`metrics`], [`security`], [`wire`] |
 //! | [`takeover`] | removes the end of logs at the destination, as a broker for a moment | [`config`], [`domain`], [`kafka`], [`security`], [`wire`] |
 //! | [`verify`] | compares two clusters as their consumers see them | [`domain`], [`kafka`], [`wire`] |
-//! | [`kafka`] | the client: connections, logins, leaders, requests | [`config`], [`domain`], [`metrics`], [`security`], [`wire`] |
+//! | [`kafka`] | the client: connections, logins, leaders, requests | [`config`], [`domain`], [`security`], [`wire`] |
 //! | [`security`] | secrets, certificates and users in files that change; TLS | [`config`], [`domain`], [`wire`] |
 //! | [`wire`] | bytes to values and back | [`domain`] |
 //! | [`config`] | TOML to checked values, every default | [`domain`] |
 //! | [`metrics`] | all metrics | [`domain`] |
-//! | `host` | ports, clocks and standard streams, which a simulation replaces; every module but [`domain`] and [`wire`] may import it | nothing |
+//! | `host` | ports, clocks, random numbers and standard streams, which a simulation replaces; every module but [`domain`] and [`wire`] may import it | nothing |
 //! | [`domain`] | decisions; std and thiserror only | nothing |
 //!
 //! # Glossary
@@ -109,7 +113,7 @@
 //! | gap | offsets whose records the source removed before they were copied |
 //! | undecided | offsets behind the last stable offset |
 //! | lag | offsets from the destination's high watermark to the source's last stable offset |
-//! | backlog | records of a partition that did not fit into the answer to a long poll |
+//! | backlog | records of a partition that did not fit into the response to a long poll |
 //! | resume | to ask the destination's leader where a partition stands |
 //! | alignment | the comparison of both logs before the first append |
 //! | lease | the right to decide: two thirds of the session timeout, from the sending of the last heartbeat that was answered well |
@@ -121,12 +125,12 @@
 //! | sidecar, member | one process of truemirror |
 //! | foreign writer | another program that writes to a mirrored topic at the destination |
 //!
-//! # What is not obvious
+//! # Pitfalls
 //!
 //! Facts about Kafka's protocol are in `docs/design.md`. These are about the code:
 //!
 //! - **Simulations test the decisions.** `domain/append/model.rs` has one broker partition and finds faults of the append algorithm.
-//!   `mirror/simulation` has one mirrored partition with elections and frozen processes. `journey` has whole processes, commands and applications,
+//!   `mirror/simulation` has up to three partitions with elections, frozen brokers and frozen processes. `journey` has whole processes, commands and applications,
 //!   through failovers and ways back. `domain/takeover/model.rs` has the replicas of a truncation.
 //! - **Sequence and log end are read under one leader epoch.** An election can remove the tail of a log, and a late request can grow it again:
 //!   an old sequence then fits by chance.
@@ -136,7 +140,7 @@
 //!   a new batch for an old one.
 //! - **A [`bytes::Bytes`] of ten bytes keeps its whole frame alive.** Names are copied before they are stored, and memory is accounted by frame.
 //! - **A fetcher serves one destination broker.** The frame that it holds is charged to this broker, so a slow broker does not stop the others.
-//! - **A closed socket with unread bytes is reset**, and the reset removes the last answers. The listener shuts down its half first and reads the
+//! - **A closed socket with unread bytes is reset**, and the reset removes the last responses. The listener shuts down its half first and reads the
 //!   rest.
 //! - **Somebody can delete the state topic.** Then memory is all that is left: see [`coordinator`].
 //! - **The log says STOPPED before everybody may write.** The ACL that denies writes goes when all partitions of a topic are fenced. Until then
@@ -147,7 +151,8 @@
 //!
 //! Two codecs write and read Kafka's messages. [`wire::api::admin`] uses those of the crate kafka-protocol: metadata, topics, configs, offsets
 //! of groups, ACLs, quotas. Records, logins, the group of the processes and the mirror calls have our own ([`wire::schema`]), which never
-//! reserves more than the bytes can hold. `docs/design.md` compares both. The crate is also the oracle of the tests: both codecs must write
+//! reserves more than the bytes can hold. Both decode equally fast, but the crate trusts an announced length: 9 damaged bytes
+//! can request 412 GB. The crate is also the oracle of the tests: both codecs must write
 //! the same bytes.
 //!
 //! The client is our own, not the crate rskafka: its releases have no deadlines, loop without end after a leader has moved, and know neither raw
@@ -156,9 +161,9 @@
 //! The group's protocol type is "consumer", with an assignor "truemirror": `kafka-consumer-groups.sh --describe` refuses groups of any other
 //! type, and shows the partitions of each process. Addresses, broker ids and fingerprints travel in the user data of the subscriptions.
 //!
-//! What each dependency is for, and what else was looked at:
+//! The purpose of each dependency, and its alternatives:
 //!
-//! | crate | what for | what else |
+//! | crate | purpose | alternatives |
 //! |---|---|---|
 //! | base64, ring | SCRAM: text, HMAC and PBKDF2 | rsasl: 44 crates, and no login that is renewed; hmac, sha2, pbkdf2: the same as ring, which TLS brings |
 //! | bytes | one buffer from socket to socket | `Vec`: a copy at every step |
@@ -167,7 +172,7 @@
 //! | comfy-table | tables of `check` and `verify` | tabled: more derive than needed |
 //! | crc32c | checksums of batches, in hardware, 30 GB/s | crc-fast: twice that, for what is never the bottleneck; crc: 0.6 GB/s |
 //! | flate2, lz4_flex, snap, zstd | records of batches that `verify` and alignment compare, and of those that are encoded anew, always through a bound | lz4: C; ruzstd: a seventh of the speed |
-//! | futures | `FuturesUnordered` as the event loop's list of waits | tokio's JoinSet: a task for each question |
+//! | futures | `FuturesUnordered` as the event loop's list of waits | tokio's JoinSet: a task for each request |
 //! | http-body-util, hyper, hyper-util | a few paths over HTTP/1.1 | axum: 16 crates more for them |
 //! | indexmap, rustc-hash | tables of partitions that are read whole several times a second | `HashMap`: a cache miss for each partition |
 //! | indicatif | progress of `verify` | own escape sequences |

@@ -54,7 +54,7 @@ macro_rules! for_every_message {
     };
 }
 
-/// Runs `$check::<ours>` for every message of KIP-1279, which no other implementation has: `tests/golden.rs` has their bytes.
+/// Runs `$check::<ours>` for every message of KIP-1279, which no other implementation has: `tests/without_brokers/listener/frames.rs` has their bytes.
 macro_rules! for_every_mirror_message {
     ($check:ident) => {
         for_every_message!(@ $check ():
