@@ -22,7 +22,7 @@ use crate::coordinator::Upstream;
 use crate::domain::error_chain::chain;
 use crate::domain::status::JobName;
 use crate::domain::topics::configs::{
-    Ledger, Own, differences, is_to_be_held_anew, message, renewed,
+    Ledger, Own, differences, in_words, is_to_be_held_anew, renewed,
 };
 use crate::domain::topics::desired::{
     Hold, TopicGate, TopicSet, Values, Wanted, held_configs, is_copied, tombstones_kept,
@@ -478,7 +478,7 @@ impl Job {
         let now = self.begun.elapsed();
         let mut set: BTreeMap<Arc<str>, Vec<String>> = BTreeMap::new();
         for (topic, change) in taken {
-            let message = message(&change.0, change.1.as_deref());
+            let message = in_words(&change.0, change.1.as_deref());
             set.entry(Arc::clone(&topic)).or_default().push(message);
             if self.ledger.taken(&topic, &change, NO_EFFECT, now) {
                 self.log_refused(&topic, &change, NO_EFFECT);

@@ -17,7 +17,7 @@ use crate::domain::groups::config_changes;
 use crate::domain::state_topic::group_records::{GroupKey, GroupValue, copied_configs};
 use crate::domain::state_topic::state::DesiredState;
 use crate::domain::status::JobName;
-use crate::domain::topics::configs::message;
+use crate::domain::topics::configs::in_words;
 use crate::domain::topics::desired::{Values, Wanted};
 use crate::kafka::admin::{Refusal, passes};
 use crate::kafka::cluster::{Lane, Side};
@@ -167,7 +167,7 @@ impl Job {
         }
         for change in changes {
             if let Err(refusal) = self.send(group, std::slice::from_ref(change)).await? {
-                let config = message(&change.0, change.1.as_deref());
+                let config = in_words(&change.0, change.1.as_deref());
                 self.failure.get_or_insert_with(|| {
                     RoundError::Failed(format!(
                         "the destination refuses {config} for group {group}: {refusal}; let its brokers allow the value, or change it at \
@@ -192,7 +192,7 @@ impl Job {
         let outcome = alter_group_configs(&connection, group, changes, timeout).await;
         let outcome = outcome.map_err(RoundError::unreached)?;
         for (key, value) in changes.iter().filter(|_| outcome.is_ok()) {
-            let config = message(key, value.as_deref());
+            let config = in_words(key, value.as_deref());
             info!(mirror = %self.context.mirror, %group, %config, "group config changed");
         }
         Ok(outcome)

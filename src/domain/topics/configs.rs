@@ -231,7 +231,7 @@ impl Ledger {
             let (reason, _) = kept.refused.as_ref()?;
             Some(format!(
                 "{} of topic {topic}: {reason}",
-                message(key, kept.value.as_deref())
+                in_words(key, kept.value.as_deref())
             ))
         });
         refused.collect()
@@ -239,7 +239,7 @@ impl Ledger {
 }
 
 /// A key with its desired value, as text.
-pub fn message(key: &str, value: Option<&str>) -> String {
+pub fn in_words(key: &str, value: Option<&str>) -> String {
     match value {
         Some(value) => format!("{key}={value}"),
         None => format!("{key} (back to the default)"),

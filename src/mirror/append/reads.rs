@@ -23,11 +23,13 @@ use crate::mirror::response::{PartitionResponse, Response};
 /// The pause between requests to a destination that does not respond.
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
 
+type ByBroker<T> = FxHashMap<BrokerId, Vec<T>>;
+
 /// The requests that are not sent yet.
 #[derive(Debug, Default)]
 pub(crate) struct Reads {
-    ends: FxHashMap<BrokerId, Vec<(Tag, (TopicPartition, LeaderEpoch))>>,
-    producers: FxHashMap<BrokerId, Vec<((Tag, ProducerId), TopicPartition)>>,
+    ends: ByBroker<(Tag, (TopicPartition, LeaderEpoch))>,
+    producers: ByBroker<((Tag, ProducerId), TopicPartition)>,
     /// Brokers with a request for high watermarks in flight.
     reading_watermarks: HashSet<BrokerId>,
 }
@@ -95,7 +97,7 @@ impl Reads {
         cx: &Context,
         effects: &mut Effects,
     ) {
-        let mut wanted: FxHashMap<BrokerId, Vec<_>> = FxHashMap::default();
+        let mut wanted = ByBroker::default();
         for partition in partitions
             .among(keys)
             .filter(|one| one.state().has_work() && !one.is_replicated())

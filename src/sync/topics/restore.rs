@@ -10,7 +10,7 @@ use super::context::Context;
 use super::describe::{POLLS, at_destination, destination_configs};
 use super::step_error::{StepError, refused};
 use crate::domain::state_topic::values::TopicValue;
-use crate::domain::topics::configs::{message, still_to_be_restored};
+use crate::domain::topics::configs::{in_words, still_to_be_restored};
 use crate::domain::topics::desired::Wanted;
 use crate::domain::types::TopicId;
 use crate::kafka::admin::{AdminError, effective};
@@ -99,7 +99,7 @@ async fn restore_configs(
             return Err(StepError::Refused(format!(
                 "the destination refuses {}: {refusal}; have it allow that, or give the key another value with kafka-configs.sh --alter \
                  --entity-type topics --entity-name {topic}, or name it in mirror.topics.config_exclude",
-                message(&key, value.as_deref())
+                in_words(&key, value.as_deref())
             )));
         }
     }

@@ -16,7 +16,7 @@ use truemirror::domain::status::{
     ClusterStatus, GroupStatus, HeldTopic, JobName, JobStatus, MemberStatus, MirrorStatus,
     PartitionStatus, RecordedMirror, RecordedPartition, Status,
 };
-use truemirror::http::{Access, BearerToken, PeerAnswer, Readiness, Sources, serve};
+use truemirror::http::{Access, BearerToken, PeerResponse, Readiness, Sources, serve};
 use truemirror::metrics::Metrics;
 use truemirror::wire::mirror_rpc::{
     DescribedMirror, DescribedMirrorPartition, DescribedMirrorTopic,
@@ -25,7 +25,7 @@ use truemirror::wire::mirror_rpc::{
 /// An endpoint that shows `status` until the set is dropped.
 async fn served(
     status: Status,
-    peers: Vec<PeerAnswer>,
+    peers: Vec<PeerResponse>,
     access: Access,
 ) -> (JoinSet<()>, SocketAddr) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
@@ -256,12 +256,12 @@ async fn the_first_line_has_the_figures_of_other_processes() {
             source_reachable,
             ..Default::default()
         };
-        PeerAnswer {
+        PeerResponse {
             sidecar: sidecar.into(),
             mirrors: Ok(vec![mirror]),
         }
     };
-    let dead = PeerAnswer {
+    let dead = PeerResponse {
         sidecar: "us-4".into(),
         mirrors: Err("connection refused".to_owned()),
     };
