@@ -62,6 +62,12 @@ impl Topic {
         there: Option<&TopicMetadata>,
         effects: &mut Effects,
     ) -> Identity {
+        // The mirror's coordinator may have accepted a new source topic, and begun to copy it, before this process lists it.
+        let recorded = context.record(&self.name);
+        if !self.failed_for_good() && recorded.is_some_and(|r| r.source_topic_id == found.topic_id)
+        {
+            self.entry.source_topic_id = found.topic_id;
+        }
         if context.is_recreating(&self.name) {
             // No other step may create, widen or hold the topic. While the old topic exists, its partitions still have owners, which
             // report that they stand still.
