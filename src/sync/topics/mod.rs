@@ -297,9 +297,9 @@ impl TopicReconciler {
         let limit = source_timeout(self.known, &self.mirror.source_contact.view());
         let context = Arc::clone(&self.context);
         self.effects.push(Effect::run(async move {
-            let source = timeout(limit, context.source.refresh(Topics::All));
-            let (source, destination) =
-                tokio::join!(source, context.destination.refresh(Topics::All));
+            let source = timeout(limit, context.source.refresh(Topics::All)).await;
+            // The destination comes last. A source that returns after a failover responds late, and clients create topics meanwhile.
+            let destination = context.destination.refresh(Topics::All).await;
             let source = match source {
                 Ok(listed) => listed.map_err(Into::into),
                 Err(_) => Err(ListingError::Silent),
