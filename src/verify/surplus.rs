@@ -21,7 +21,7 @@ use crate::kafka::tail::proof_start;
 /// The end of a log that only the destination has.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Surplus {
-    /// The first offset of the first batch that the source does not have. Below the log start if the copy must begin lower.
+    /// The end of the last batch that stays, or the log start. Below the log start if the copy must begin lower.
     pub from: i64,
     /// The next offset of the destination's log.
     pub end: i64,
@@ -70,8 +70,13 @@ impl BothTopics<'_> {
         options: VerifyOptions,
     ) -> Result<Option<Surplus>, NoSurplus> {
         let sides = self.sides(partition, options);
-        let surplus = search(&logs(&sides, shared).await?).await?;
-        Ok((surplus.from < surplus.end).then_some(surplus))
+        let logs = logs(&sides, shared).await?;
+        let surplus = search(&logs).await?;
+        if surplus.from >= surplus.end {
+            return Ok(None);
+        }
+        let from = batch_end_below(&sides, logs.destination.log_start, surplus.from).await?;
+        Ok(Some(Surplus { from, ..surplus }))
     }
 
     /// The first offset at which the destination can have a record that the source never had; the end of its log if it has none.
@@ -247,6 +252,25 @@ async fn transactions_start(sides: &Sides, log: LogRange, mut from: i64) -> Resu
         }
     }
     Ok(from)
+}
+
+/// The end of the destination's last batch below `from`, else `log_start`; never more than `from`. A cut needs the leader epoch of the
+/// batch in front of it, and the cleaner may have left a hole there.
+async fn batch_end_below(sides: &Sides, log_start: i64, from: i64) -> Result<i64, Unread> {
+    let (mut end, mut width) = (from, 1_i64);
+    while end > log_start {
+        let start = end.saturating_sub(width).max(log_start);
+        let mut reader = sides.reader(Side::Destination, LogRange { start, end }, false);
+        let mut last = None;
+        while let Some(batch) = reader.next().await.map_err(Unread::destination)? {
+            last = Some(batch.end_offset);
+        }
+        if let Some(last) = last {
+            return Ok(last.min(from));
+        }
+        (end, width) = (start, width.saturating_mul(2));
+    }
+    Ok(end)
 }
 
 /// Counts the records of the destination's `log` from the offset `from` on, and extends the range to whole batches.
