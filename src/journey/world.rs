@@ -63,7 +63,7 @@ impl World {
                     .insert("retention.ms".into(), "86400000".into());
             }
         }
-        let settings = Settings {
+        let mut settings = Settings {
             include: "t.*",
             on_divergence: one_of(&[
                 "fail", "recreate", "recreate", "truncate", "truncate", "truncate",
@@ -102,6 +102,14 @@ impl World {
             removals: one_of(&[0, 4, 12]),
             dropped: RefCell::default(),
         };
+        // A mirror reads the history of its two clusters only. If records have passed a third cluster, and retention has made the logs begin
+        // at different offsets, nothing proves that the logs belong together. The runbook asks for a policy that repairs such a topic.
+        if names.len() > 2 && world.has_retention() && settings.on_divergence == "fail" {
+            settings.on_divergence = "recreate";
+            for mirror in &world.mirrors {
+                mirror.borrow_mut().configure(|own| *own = settings);
+            }
+        }
         info!(
             clusters = names.len(),
             ?settings,
