@@ -55,8 +55,14 @@ impl Announcements {
         self.certain.insert((topic.into(), destruction));
     }
 
-    /// True if exactly the announced topics have lost records.
-    pub(super) fn are(&self, destroyed: &BTreeSet<(Arc<str>, Destruction)>) -> bool {
-        self.certain == *destroyed || (self.has_unknown && self.certain.is_subset(destroyed))
+    /// True if exactly the announced topics have lost records. The `outdated` topics may have kept them.
+    pub(super) fn are(
+        &self,
+        destroyed: &BTreeSet<(Arc<str>, Destruction)>,
+        outdated: &BTreeSet<Arc<str>>,
+    ) -> bool {
+        let mut spared = self.certain.difference(destroyed);
+        spared.all(|(topic, _)| outdated.contains(topic))
+            && (self.has_unknown || destroyed.is_subset(&self.certain))
     }
 }

@@ -1,6 +1,7 @@
 //! The facts that must hold between a source and its copy. Reads the clusters directly, not through truemirror.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use super::applications::{Applications, GROUPS, Numbers, number, numbers};
 use super::kafka::Kafka;
@@ -47,6 +48,41 @@ impl Pair<'_> {
                 Some((one, end))
             });
         ends.collect()
+    }
+
+    /// The topics in which the source's offsets behind `ends` can have ended a difference. A later record of a key makes a record on one
+    /// side a matter of compaction, and an aborted record equals a control record of the copy.
+    pub(super) fn may_have_converged(&self, ends: &[(TopicPartition, i64)]) -> BTreeSet<Arc<str>> {
+        let mut source = self.source.state();
+        let mut topics = BTreeSet::new();
+        for (one, end) in ends {
+            let Ok(found) = source.partition(&one.topic, one.partition) else {
+                continue;
+            };
+            let configs = &self.applications.topics()[&one.topic].configs;
+            let is_hidden = found
+                .log
+                .committed()
+                .iter()
+                .all(|record| record.offset != *end);
+            if found.log.end() > *end
+                && (is_hidden || configs["cleanup.policy"].contains("compact"))
+            {
+                topics.insert(Arc::clone(&one.topic));
+            }
+        }
+        topics
+    }
+
+    /// True if the source has offsets that its stopped copy did not get, with or without records. The copy ends with the control record of
+    /// the stop.
+    pub(super) fn lacks_offsets(&self) -> bool {
+        let ends = self.source_ends();
+        let mut copy = self.copy.state();
+        ends.iter().any(|(one, end)| {
+            let found = copy.partition(&one.topic, one.partition);
+            *end >= found.map_or(0, |found| found.log.end()).max(1)
+        })
     }
 
     pub(super) fn has_reached(&self, ends: &[(TopicPartition, i64)]) -> Result<(), String> {

@@ -150,6 +150,8 @@ impl<'w> Operator<'w> {
                 mirror = mirror.borrow().name,
                 is_quiet, "the operator starts a mirror"
             );
+            let policy = mirror.borrow().settings().on_divergence;
+            let planned_ends = self.check(mirror, |pair| pair.source_ends());
             let planning = mirror.borrow().plan();
             let mut announced = Announcements::of_plan(&planning.await);
             mirror.borrow_mut().is_installed = true;
@@ -159,8 +161,11 @@ impl<'w> Operator<'w> {
                 self.may_differ || destroyed.is_empty(),
                 "a way back without a difference destroys records: {destroyed:?}"
             );
+            // An upload of an earlier round is an obstacle too. The operator has then changed the policy for which the plan was made.
+            let has_obstacle = has_obstacle || mirror.borrow().settings().on_divergence != policy;
+            let outdated = self.check(mirror, |pair| pair.may_have_converged(&planned_ends));
             assert!(
-                !is_quiet || has_obstacle || announced.are(&destroyed),
+                !is_quiet || has_obstacle || announced.are(&destroyed, &outdated),
                 "the plan is wrong: it has {announced:?}, and the run {destroyed:?}"
             );
             self.assert_nothing_is_lost();
@@ -352,6 +357,8 @@ impl<'w> Operator<'w> {
         } else {
             for mirror in &chain {
                 self.stop(mirror, is_exact).await;
+                // The offsets stay taken at the source, also if their records are aborted or have expired.
+                self.may_differ |= !is_exact && self.check(mirror, |pair| pair.lacks_offsets());
             }
         }
         self.active = (self.active + chain.len()) % self.world.clusters.len();
