@@ -129,6 +129,15 @@ impl Found {
                     Some(History::of_last_mirror(ids, last))
                 });
                 if let Some(history) = history {
+                    // The mirror's own stopped copy of an earlier source topic has its producer ids, but is no copy of this source.
+                    let (from, to) = history.ids();
+                    if author == Author::Itself
+                        && history.log_end.is_some()
+                        && from != ids.0
+                        && to == ids.1
+                    {
+                        related = related.or(Some(Author::Another));
+                    }
                     add(index, history, author);
                 }
             }
@@ -224,6 +233,14 @@ mod tests {
         shared
             .map(|one| (one.below, one.fact.map(|fact| fact.author)))
             .collect()
+    }
+
+    #[test]
+    fn a_stopped_copy_of_an_earlier_source_topic_shares_no_record() {
+        let (at_a, mut at_b) = (States::new(), States::new());
+        at_b.stop("forth", (A, B), 1, 100);
+        let shared = found(&at_a, &at_b, TopicId([3; 16]));
+        assert_eq!(shared[0], (0, Some(Author::Another)));
     }
 
     #[test]
