@@ -19,6 +19,7 @@ use crate::takeover::Takeover;
 pub(super) struct Context {
     pub(super) mirror: Arc<str>,
     pub(super) states: Handle,
+    pub(super) state_topic: Arc<str>,
     pub(super) source: Cluster,
     pub(super) destination: Cluster,
     pub(super) settings: Settings,

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use tracing::info;
 
 use super::context::Context;
-use super::describe::{at_source, count, source_configs, wait_for_leaders};
+use super::describe::{at_source, count, describe, source_configs, wait_for_leaders};
 use super::events::Ready;
 use super::own_configs;
 use super::step_error::{StepError, refused};
@@ -16,7 +16,7 @@ use crate::domain::topics::desired::{
 };
 use crate::domain::types::TopicId;
 use crate::kafka::admin::{AdminError, Configs, NewTopic, create_partitions, create_topic};
-use crate::kafka::cluster::Side;
+use crate::kafka::cluster::{Lane, Side};
 use crate::kafka::connection::Connection;
 use crate::wire::error_code::ErrorCode;
 
@@ -60,7 +60,7 @@ pub(super) async fn create(
     was_refused: bool,
 ) -> Result<(), StepError> {
     let source = source_configs(context, topic).await?;
-    let source = source.configs(&Configs::new());
+    let source = source.configs(&destination_defaults(context).await?);
     // The configs are those of the mirrored topic only if the source still has this topic.
     at_source(context, topic, source_topic_id).await?;
     let factor = context.settings.replication_factor;
@@ -124,6 +124,14 @@ pub(super) async fn create(
         context.remove_record(topic).await?;
     }
     error.map_or(Ok(()), Err)
+}
+
+/// Configs with the defaults of the destination's brokers. Each topic shows them, and the state topic exists before all others. Empty if
+/// the destination refuses: Kafka's defaults count then, until the topic is held.
+async fn destination_defaults(context: &Context) -> Result<Configs, StepError> {
+    let connection = context.destination.any(Lane::Control).await?;
+    let found = describe(&connection, &context.state_topic, context.request_timeout).await?;
+    Ok(found.unwrap_or_default())
 }
 
 /// Creates the topic, or only validates it. Leaves out the configs that the destination refuses, and returns them.

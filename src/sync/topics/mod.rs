@@ -150,7 +150,6 @@ pub(crate) async fn run_with(
 struct TopicReconciler {
     mirror: MirrorContext,
     context: Arc<Context>,
-    state_topic: Arc<str>,
     compared: CancellationToken,
     sets: watch::Sender<Arc<TopicSet>>,
     topics: TopicTable,
@@ -180,6 +179,7 @@ impl TopicReconciler {
         let context = Arc::new(Context {
             mirror: Arc::clone(&mirror.mirror),
             states: mirror.states.clone(),
+            state_topic: options.state_topic,
             source: mirror.source.clone(),
             destination: mirror.destination.clone(),
             settings: Settings {
@@ -202,7 +202,6 @@ impl TopicReconciler {
             source_id: SourceId::new(mirror.source_cluster_id.clone(), options.fingerprint),
             mirror,
             context,
-            state_topic: options.state_topic,
             compared: options.compared,
             sets,
             topics: TopicTable::default(),
@@ -408,10 +407,12 @@ impl TopicReconciler {
                 return;
             }
         }
-        if self
-            .source_states
-            .open(context, &self.state_topic, source, &mut self.effects)
-        {
+        if self.source_states.open(
+            context,
+            &self.context.state_topic,
+            source,
+            &mut self.effects,
+        ) {
             self.set_metadata_topics();
         }
         if self.source_states.is_loading() {
@@ -433,7 +434,7 @@ impl TopicReconciler {
             }
         }
         self.others = others::sample(destination, |name| {
-            *name == self.state_topic
+            *name == self.context.state_topic
                 || (self.topics.get(name).is_some()
                     && context.desired(name) != DesiredState::Stopped)
         });
@@ -562,7 +563,7 @@ impl TopicReconciler {
         let states = self
             .source_states
             .is_read()
-            .then(|| Arc::clone(&self.state_topic));
+            .then(|| Arc::clone(&self.context.state_topic));
         self.context
             .source
             .set_topics(self.topics.names(Topic::may_be_at_source).chain(states));

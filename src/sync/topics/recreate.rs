@@ -15,7 +15,9 @@ use super::own_configs;
 use super::reasons::{self, begin_anew, give_up, partition_states, show_obstacle};
 use super::rescue::{Which, save_records};
 use super::step_error::{StepError, refused};
-use super::truncate::{REMOVED, RepairError, check_later_steps, foresee_truncation, truncate};
+use super::truncate::{
+    REMOVED, RepairError, check_later_steps, foresee_truncation, give_partitions_back, truncate,
+};
 use crate::domain::failback::recreate::{Inputs, Next, OnDivergence, Repair, divergence, next};
 use crate::domain::records::align::Shared;
 use crate::domain::state_topic::state::DesiredState;
@@ -85,6 +87,7 @@ async fn act(
         match step {
             Next::Nothing => return show_obstacle(context, topic, None).await.map(|()| None),
             Next::Withdraw { topic_id } => {
+                give_partitions_back(context, topic).await?;
                 mark(topic_id, false).await?;
                 info!(
                     mirror = %context.mirror, %topic, %topic_id,
@@ -111,7 +114,11 @@ async fn act(
                 }));
             }
             Next::Begin { .. } => {}
-            Next::Delete { .. } | Next::Truncate { .. } => sleep(DRAIN).await,
+            Next::Delete { .. } => {
+                give_partitions_back(context, topic).await?;
+                sleep(DRAIN).await;
+            }
+            Next::Truncate { .. } => sleep(DRAIN).await,
         }
         let Some(there) = there else { continue };
         let deletes = matches!(step, Next::Delete { .. });

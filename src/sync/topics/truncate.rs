@@ -137,6 +137,22 @@ fn may_cut(
     })
 }
 
+/// Gives the partitions of an interrupted truncation back to their brokers. Must come before a marked topic gets another treatment: after
+/// a pause, a stop or a change of the policy, no truncation would do that.
+pub(super) async fn give_partitions_back(
+    context: &Context,
+    topic: &Arc<str>,
+) -> Result<(), StepError> {
+    let Some(takeover) = &context.takeover else {
+        return Ok(());
+    };
+    match takeover.heal(std::slice::from_ref(topic)).await {
+        Ok(()) => Ok(()),
+        Err(TakeoverError::Passing(message)) => Err(StepError::Waiting(message)),
+        Err(TakeoverError::Refused(message)) => Err(StepError::Refused(message)),
+    }
+}
+
 /// Removes the end that only the destination has from each partition. No process may write to them.
 pub(super) async fn truncate(context: &Context, subject: &Subject<'_>) -> Result<(), RepairError> {
     let (takeover, topic) = (takeover(context)?, subject.name);
