@@ -46,12 +46,13 @@ fn is_being_cut(context: &MirrorContext, topic: &Arc<str>) -> bool {
     known.is_some_and(|known| known.recreating.is_some())
 }
 
-/// True for a topic that was stopped, and whose offsets belong to its clients.
+/// True for a topic that was stopped, and whose offsets belong to its clients. A stop that still adds partitions has its last round ahead.
 pub(super) fn is_given_back(context: &MirrorContext, topic: &Arc<str>) -> bool {
     let known = context.states.model().topic(&context.mirror, topic);
     known.is_some_and(|known| {
         known.desired == DesiredState::Stopped
-            && (known.last_round_made || !known.is_to_be_given_back())
+            && (known.last_round_made
+                || (known.stop_adds.is_none() && !known.is_to_be_given_back()))
     })
 }
 
