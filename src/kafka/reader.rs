@@ -52,6 +52,8 @@ pub struct VisibleBatch {
     pub transactional: bool,
     /// For a control batch that ends a transaction: true if it aborts the transaction.
     pub aborts: Option<bool>,
+    /// True under read_committed for the records of an aborted transaction. A batch that the cleaner has emptied has no records either.
+    pub is_aborted: bool,
     /// Bytes of the whole batch in the log.
     pub size_bytes: usize,
     /// The records of the range, in order; none for control batches and, under read_committed, aborted transactions.
@@ -290,6 +292,7 @@ impl VisibleReader {
             leader_epoch: header.partition_leader_epoch,
             transactional: header.has(BatchHeader::TRANSACTIONAL),
             aborts,
+            is_aborted: hidden && !control,
             size_bytes: header.size_bytes,
             records,
         }))

@@ -329,6 +329,10 @@ impl Request {
     }
 
     async fn compare_from(&self, from: i64, compacted: bool) -> Result<Compared, AlignError> {
+        // A running round that is not adopted has recorded a difference. The keys must show that compaction explains missing records.
+        if compacted && self.shared.running().is_some() && !self.is_adopted() {
+            return self.compare_all(from, compacted).await;
+        }
         match self.compare_tail(from, compacted).await? {
             Some(compared) => Ok(compared),
             None => self.compare_all(from, compacted).await,

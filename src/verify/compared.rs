@@ -2,6 +2,7 @@
 
 use std::collections::VecDeque;
 
+use crate::domain::append::is_of_truemirror;
 use crate::domain::partition::Hidden;
 use crate::domain::records::align::{AlignFailure, Shared};
 use crate::domain::types::{LeaderEpoch, ProducerId};
@@ -21,6 +22,16 @@ pub(super) fn may_be_compaction(failure: &AlignFailure) -> bool {
 
 const NO_RECORD: &str = "no record";
 
+/// A record of a compacted destination at an offset at which the source never had a record. Only a later equal record shows that both
+/// logs have the same origin there.
+#[derive(Debug)]
+struct Unmatched {
+    record: Record,
+    producer_id: ProducerId,
+    /// The source may have a filler in place of this record. Then the destination has a later record of its key.
+    may_be_filled: bool,
+}
+
 /// Records of both sides whose counterpart has not been read yet, in log order.
 #[derive(Debug)]
 pub(super) struct Compared {
@@ -31,6 +42,8 @@ pub(super) struct Compared {
     shared: Shared,
     /// The offsets at which a stop wrote control records to the log that it ended, as far as they were read and not passed.
     of_stop: VecDeque<i64>,
+    /// The first such record behind the last equal record.
+    unmatched: Option<Unmatched>,
     /// Both logs have an equal record.
     pub(super) is_proved: bool,
     /// The next offset of the destination to compare.
@@ -46,6 +59,7 @@ impl Compared {
         Self {
             shared,
             of_stop: VecDeque::new(),
+            unmatched: None,
             is_proved: false,
             destination: VecDeque::new(),
             filled: stops.then(VecDeque::new),
@@ -86,6 +100,9 @@ impl Compared {
         if batch.aborts.is_some() {
             self.left_out.retain(|one| one.producer_id != producer_id);
         }
+        if batch.aborts.is_some() || batch.is_aborted {
+            return self.take_without_records(&batch);
+        }
         let is_shown = |record: &Record| {
             let is_left_out = batch.transactional && self.is_filled(record.offset);
             if is_left_out
@@ -104,6 +121,42 @@ impl Compared {
         };
         let shown: Vec<_> = batch.records.into_iter().filter(is_shown).collect();
         shown.iter().find_map(|record| self.take_record(record))
+    }
+
+    /// Compares a control batch or an aborted batch of the source. The source's cleaner has removed no record at these offsets.
+    fn take_without_records(&mut self, batch: &VisibleBatch) -> Option<AlignFailure> {
+        let may_be_filled = is_of_truemirror(batch.producer_id);
+        while let Some((record, producer_id)) = self
+            .destination
+            .pop_front_if(|(record, _)| record.offset < batch.end_offset)
+        {
+            let surplus = self.compare(None, Some((record.clone(), producer_id)));
+            if surplus.is_some() {
+                return surplus;
+            }
+            let is_copied = may_be_filled && record.offset < self.shared.below;
+            if record.offset >= batch.base_offset && !is_copied {
+                self.unmatched.get_or_insert(Unmatched {
+                    record,
+                    producer_id,
+                    may_be_filled,
+                });
+            }
+        }
+        None
+    }
+
+    /// Takes a record that only the destination of a compacted topic has.
+    fn note_surplus(&mut self, record: Record, producer_id: ProducerId) {
+        self.unmatched
+            .take_if(|earlier| earlier.may_be_filled && earlier.record.key == record.key);
+        if self.shared.is_behind_reverse_stop(record.offset) {
+            self.unmatched.get_or_insert(Unmatched {
+                record,
+                producer_id,
+                may_be_filled: false,
+            });
+        }
     }
 
     fn note_stop(&mut self, batch: &VisibleBatch) {
@@ -144,7 +197,14 @@ impl Compared {
                 return surplus;
             }
         }
-        None
+        self.unmatched
+            .take()
+            .map(|unmatched| AlignFailure::Differs {
+                offset: unmatched.record.offset,
+                source_has: NO_RECORD.to_owned(),
+                destination_has: describe(&unmatched.record),
+                producer_id: unmatched.producer_id,
+            })
     }
 
     /// Compares the records of both sides at the next offset.
@@ -159,7 +219,11 @@ impl Compared {
         // No log had a record at the offset of its stop, so compaction does not explain its absence.
         if self.of_stop.front() != Some(&offset) && self.comparer.compare(source, theirs).is_none()
         {
-            self.is_proved |= source.is_some() && theirs.is_some();
+            match (source, destination) {
+                (Some(_), Some(_)) => (self.is_proved, self.unmatched) = (true, None),
+                (None, Some((record, producer_id))) => self.note_surplus(record, producer_id),
+                (_, None) => {}
+            }
             return None;
         }
         let message =
@@ -171,5 +235,116 @@ impl Compared {
             destination_has: message(theirs),
             producer_id: writer.map_or(ProducerId::NONE, |(_, producer_id)| *producer_id),
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::domain::state_topic::round::{Author, Fact, History};
+    use crate::domain::types::TopicId;
+
+    const CLIENT: ProducerId = ProducerId(1);
+    const TRUEMIRROR: ProducerId = ProducerId(i64::MAX);
+
+    fn emptied(offset: i64) -> VisibleBatch {
+        VisibleBatch {
+            base_offset: offset,
+            end_offset: offset + 1,
+            producer_id: CLIENT,
+            leader_epoch: LeaderEpoch(0),
+            transactional: true,
+            aborts: None,
+            is_aborted: false,
+            size_bytes: 0,
+            records: Vec::new(),
+        }
+    }
+
+    fn aborted(offset: i64) -> VisibleBatch {
+        VisibleBatch {
+            is_aborted: true,
+            ..emptied(offset)
+        }
+    }
+
+    fn control(offset: i64, producer_id: ProducerId) -> VisibleBatch {
+        VisibleBatch {
+            producer_id,
+            aborts: Some(true),
+            ..emptied(offset)
+        }
+    }
+
+    fn record(offset: i64, key: &'static str) -> VisibleBatch {
+        let record = Record {
+            offset,
+            timestamp: 0,
+            key: Some(key.into()),
+            value: None,
+            headers: Vec::new(),
+        };
+        VisibleBatch {
+            records: vec![record],
+            ..emptied(offset)
+        }
+    }
+
+    /// The first offset at which two compacted logs differ.
+    fn difference(
+        shared: Shared,
+        source: &[VisibleBatch],
+        destination: &[VisibleBatch],
+    ) -> Option<i64> {
+        let mut compared = Compared::new(true, false, shared);
+        for batch in destination {
+            compared.take_destination(batch.clone());
+        }
+        let found = source
+            .iter()
+            .find_map(|batch| compared.take_source(batch.clone()));
+        found.or_else(|| compared.finish())?.diverged_at()
+    }
+
+    #[test]
+    fn compaction_does_not_explain_an_aborted_record_or_a_control_record() {
+        let at = |source| difference(Shared::default(), &[source], &[record(0, "a")]);
+        assert_eq!(at(emptied(0)), None);
+        assert_eq!(at(aborted(0)), Some(0));
+        assert_eq!(at(control(0, CLIENT)), Some(0));
+        assert_eq!(at(control(0, TRUEMIRROR)), Some(0));
+    }
+
+    #[test]
+    fn a_later_record_explains_a_filler() {
+        let at = |source, key| {
+            let source = [control(0, TRUEMIRROR), source];
+            difference(
+                Shared::default(),
+                &source,
+                &[record(0, "a"), record(1, key)],
+            )
+        };
+        assert_eq!(at(emptied(1), "a"), None);
+        assert_eq!(at(record(1, "b"), "b"), None);
+        assert_eq!(at(emptied(1), "b"), Some(0));
+    }
+
+    #[test]
+    fn the_way_back_knows_a_stop_whose_control_record_is_cleaned() {
+        let history = History {
+            copied_end: 1,
+            log_end: Some(2),
+            ..History::unknown((TopicId::default(), TopicId::default()))
+        };
+        let shared = Shared::of([Fact {
+            author: Author::Reverse,
+            history,
+        }]);
+        assert_eq!(difference(shared, &[], &[record(0, "a")]), None);
+        assert_eq!(
+            difference(shared, &[], &[record(0, "a"), record(1, "b")]),
+            Some(1)
+        );
     }
 }

@@ -85,6 +85,14 @@ impl Shared {
         })
     }
 
+    /// True if the newest round copied the destination to the source, and was stopped before `offset`. The source's cleaner may have
+    /// removed the control record of this stop.
+    pub(crate) fn is_behind_reverse_stop(self, offset: i64) -> bool {
+        let fact = self.fact.filter(|_| self.from_destination);
+        let log_end = fact.and_then(|fact| fact.history.log_end);
+        log_end.is_some_and(|end| offset >= self.below.max(end.saturating_sub(1)))
+    }
+
     /// The end of the destination's log when it was stopped, if that stop ended the newest round.
     pub fn stopped_end(self) -> Option<i64> {
         let fact = self.fact.filter(|_| !self.from_destination)?;
