@@ -2,18 +2,21 @@
 //! runbook.
 
 use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use tokio::time::sleep;
 use tracing::info;
 
-use super::applications::{Applications, Numbers, numbers};
+use super::applications::{Applications, Numbers, number, numbers};
 use super::chance::{below, chance, millis_below, offset_between, one_of};
 use super::deployment::{Deployment, STATE_PARTITIONS, Settings};
+use super::kafka::log::Log;
 use super::kafka::{Configs, Kafka, State};
 use super::story::Story;
 use crate::domain::state_topic::route::of_mirror;
 use crate::domain::types::{ProducerEpoch, TopicPartition};
+use crate::wire::records::Record;
 
 /// The events that may happen now, beside the work of the applications.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -168,6 +171,13 @@ impl World {
     /// Retention or the cleaner works on a partition of any cluster, as far as the configs in force allow it.
     fn remove_records(&self) {
         let partition = one_of(&self.applications.borrow().partitions());
+        let copies: Vec<Vec<Record>> = (self.clusters.iter())
+            .filter_map(|cluster| {
+                let mut state = cluster.state();
+                let found = state.partition(&partition.topic, partition.partition);
+                Some(found.ok()?.log.committed())
+            })
+            .collect();
         let removed = one_of(&self.clusters).change(|state| {
             let (name, topic) = (state.name, &*partition.topic);
             state.partition(topic, partition.partition).ok()?;
@@ -175,12 +185,15 @@ impl World {
             let deletes = policy.contains("delete") && state.config(topic, "retention.ms") != "-1";
             let compacts = policy.contains("compact") && (!deletes || chance(70));
             let log = &mut state.partition(topic, partition.partition).ok()?.log;
-            let before = numbers(log);
+            let mut before = numbers(log);
             let stable = log.last_stable();
             let end = one_of(&[stable, offset_between(log.start(), stable)]);
             if compacts {
                 info!(cluster = name, %partition, end, "the cleaner works");
                 log.compact(end);
+                for copy in &copies {
+                    before.extend(seemingly_cleaned(copy, log, end));
+                }
             } else if deletes {
                 info!(cluster = name, %partition, end, "retention works");
                 log.raise_start(end);
@@ -242,6 +255,16 @@ impl World {
     /// A partition loses the end of its log, or all of it. Its groups notice that by the leader epoch, and go back.
     pub(super) fn lose_tail(&self, cluster: &Kafka) {
         let partition = one_of(&self.applications.borrow().partitions());
+        let others = self
+            .clusters
+            .iter()
+            .filter(|other| other.address() != cluster.address());
+        let ends = others.map(|other| {
+            let mut state = other.state();
+            let found = state.partition(&partition.topic, partition.partition);
+            found.map_or(0, |found| found.log.end())
+        });
+        let copied_end = ends.min().unwrap_or(0);
         self.damage(cluster, |state| {
             let name = state.name;
             let Ok(found) = state.partition(&partition.topic, partition.partition) else {
@@ -255,6 +278,13 @@ impl World {
                 offset_between(start, end),
                 (end - 3).max(start),
             ]));
+            // A limit in docs/design.md: a fetch does not show that a copied transaction has lost its commit marker behind the end of the
+            // copy. So the records of this transaction go too.
+            while copied_end <= found.log.end()
+                && let Some(offset) = first_undone(&before, &found.log)
+            {
+                found.lose_tail(offset);
+            }
             let end = found.log.end();
             info!(cluster = name, %partition, end, "a log loses its tail");
             abort_open_transactions(state);
@@ -264,13 +294,9 @@ impl World {
                     .unwrap()
                     .log,
             );
-            let numbered = before.iter().filter_map(|record| {
-                Some((
-                    partition.clone(),
-                    record.offset,
-                    super::applications::number(record)?,
-                ))
-            });
+            let numbered = before
+                .iter()
+                .filter_map(|record| Some((partition.clone(), record.offset, number(record)?)));
             self.dropped
                 .borrow_mut()
                 .extend(numbered.filter(|(.., number)| !left.contains(number)));
@@ -290,6 +316,31 @@ impl World {
             state.groups.clear();
         });
     }
+}
+
+/// The records that only `copy` has, if all of them lie in holes of a `log` that was cleaned up to `end`. No comparison can tell them from
+/// records that the cleaner has removed.
+fn seemingly_cleaned(copy: &[Record], log: &Log, end: i64) -> Numbers {
+    let kept = log.committed();
+    let kept: BTreeMap<_, _> = kept.iter().map(|one| (one.offset, number(one))).collect();
+    let own = copy
+        .iter()
+        .filter(|one| one.offset >= log.start() && kept.get(&one.offset) != Some(&number(one)));
+    let is_in_hole = |one: &Record| one.offset < end && !kept.contains_key(&one.offset);
+    match own.clone().all(is_in_hole) {
+        true => own.filter_map(number).collect(),
+        false => Numbers::new(),
+    }
+}
+
+/// The offset of the first record that was committed `before`, and whose transaction is open again in `log`.
+fn first_undone(before: &[Record], log: &Log) -> Option<i64> {
+    let kept = numbers(log);
+    let mut left = before
+        .iter()
+        .filter(|one| (log.start()..log.end()).contains(&one.offset));
+    let undone = left.find(|one| number(one).is_some_and(|number| !kept.contains(&number)));
+    undone.map(|one| one.offset)
 }
 
 /// The transaction coordinator aborts the transactions of producers that are gone.
