@@ -46,13 +46,8 @@ pub struct ConfigErrors {
 
 impl fmt::Display for ConfigErrors {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        for (index, error) in self.faults.iter().enumerate() {
-            if index > 0 {
-                writeln!(f)?;
-            }
-            write!(f, "{error}")?;
-        }
-        Ok(())
+        let lines: Vec<_> = self.faults.iter().map(ConfigError::to_string).collect();
+        f.write_str(&lines.join("\n"))
     }
 }
 
@@ -178,29 +173,34 @@ pub(super) struct Section<'d> {
 impl<'d> Section<'d> {
     /// The sub-table `key`. A missing table returns the default for every key.
     pub(super) fn section(&self, key: &'static str) -> Self {
-        let empty = |at| Section {
+        let Some(value) = self.value(key) else {
+            return self.child(key, self.at, None);
+        };
+        let section = self.child(key, value.span().start, value.get_ref().as_table());
+        if !section.is_there() {
+            self.refuse(key, value, "a table");
+            // Report only the wrong type, not the missing keys.
+            section.known.borrow_mut().push(MUTE);
+        }
+        section
+    }
+
+    fn child(&self, key: &str, at: usize, table: Option<&'d DeTable<'d>>) -> Self {
+        Self {
             document: self.document,
             path: self.key(key),
             at,
-            table: None,
+            table,
             known: RefCell::default(),
-        };
-        let Some(value) = self.value(key) else {
-            return empty(self.at);
-        };
-        match value.get_ref().as_table() {
-            Some(table) => Section {
-                table: Some(table),
-                ..empty(value.span().start)
-            },
-            None => {
-                self.refuse(key, value, "a table");
-                // Report only the wrong type, not the missing keys.
-                let section = empty(value.span().start);
-                section.mute();
-                section
-            }
         }
+    }
+
+    /// Reads the sub-table `key`, and records its unknown keys.
+    pub(super) fn read<T>(&self, key: &'static str, read: impl FnOnce(&Self) -> T) -> T {
+        let section = self.section(key);
+        let value = read(&section);
+        section.finish();
+        value
     }
 
     /// The tables of the list `[[key]]`.
@@ -216,17 +216,28 @@ impl<'d> Section<'d> {
         let mut sections = Vec::new();
         for item in array.iter() {
             match item.get_ref().as_table() {
-                Some(table) => sections.push(Section {
-                    document: self.document,
-                    path: self.key(key),
-                    at: item.span().start,
-                    table: Some(table),
-                    known: RefCell::default(),
-                }),
+                Some(table) => sections.push(self.child(key, item.span().start, Some(table))),
                 None => self.refuse(key, item, &wanted),
             }
         }
         sections
+    }
+
+    /// Reads keys that have an effect only if `applies`. Otherwise records `message` for each of them that the table has.
+    pub(super) fn only_if<T>(
+        &self,
+        applies: bool,
+        message: &str,
+        read: impl FnOnce() -> T,
+    ) -> Option<T> {
+        let before = self.known.borrow().len();
+        let value = read();
+        for key in self.known.borrow().iter().skip(before) {
+            if !applies && self.has(key) {
+                self.report_at_value(key, message);
+            }
+        }
+        applies.then_some(value)
     }
 
     /// True if the table has this key.
@@ -239,10 +250,11 @@ impl<'d> Section<'d> {
         self.table.is_some()
     }
 
-    /// Records that `key` is missing, unless it is `there`.
-    pub(super) fn require(&self, there: bool, key: &str, example: &str) {
-        if !there && !self.has(key) {
-            self.missing(key, example);
+    /// Records a fault if `key` is missing.
+    pub(super) fn require(&self, key: &str, example: &str) {
+        if !self.has(key) && !self.known.borrow().contains(&MUTE) {
+            let message = format!("is missing; it must be set, such as {key} = {example}");
+            self.report(key, self.at, &message);
         }
     }
 
@@ -279,9 +291,7 @@ impl<'d> Section<'d> {
 
     /// The text of the required `key`.
     pub(super) fn required_text(&self, key: &'static str, example: &str) -> Option<Text> {
-        if !self.has(key) {
-            self.missing(key, example);
-        }
+        self.require(key, example);
         self.optional_text(key)
     }
 
@@ -315,10 +325,7 @@ impl<'d> Section<'d> {
 
     /// The list of texts of the required `key`. It must not be empty.
     pub(super) fn required_texts(&self, key: &'static str, example: &str) -> Vec<Text> {
-        if !self.has(key) {
-            self.missing(key, example);
-            return self.texts(key, &[]);
-        }
+        self.require(key, example);
         if self.is_empty_list(key) {
             self.report_at_value(
                 key,
@@ -330,107 +337,80 @@ impl<'d> Section<'d> {
 
     /// True or false, or `default`.
     pub(super) fn flag(&self, key: &'static str, default: bool) -> bool {
-        let Some(value) = self.value(key) else {
-            return default;
-        };
-        value.get_ref().as_bool().unwrap_or_else(|| {
-            self.refuse(key, value, "true or false");
-            default
-        })
+        self.parsed(key, "true or false", DeValue::as_bool)
+            .unwrap_or(default)
     }
 
     /// A whole number within `range`, or `default`. `allowed` describes the range.
-    pub(super) fn integer(
+    pub(super) fn integer<T: TryFrom<i64> + PartialOrd>(
         &self,
         key: &'static str,
-        default: i64,
-        range: RangeInclusive<i64>,
+        default: T,
+        range: RangeInclusive<T>,
         allowed: &str,
-    ) -> i64 {
-        let Some(value) = self.value(key) else {
-            return default;
-        };
-        match integer(value.get_ref()) {
-            Some(number) if range.contains(&number) => number,
-            _ => {
-                self.refuse(key, value, allowed);
-                default
-            }
-        }
+    ) -> T {
+        let found = self.parsed(key, allowed, |value| within(integer(value)?, range));
+        found.unwrap_or(default)
     }
 
     /// A duration from one millisecond to about 24 days (what a Kafka request can carry), or `default`.
     pub(super) fn duration(&self, key: &'static str, default: Duration) -> Duration {
         const ALLOWED: &str =
             "a duration in quotes from \"1ms\" to \"24days\", such as \"30s\" or \"500ms\"";
-        let Some(value) = self.value(key) else {
-            return default;
-        };
-        match value.get_ref().as_str().map(humantime::parse_duration) {
-            Some(Ok(found)) if (SHORTEST..=LONGEST).contains(&found) => found,
-            _ => {
-                self.refuse(key, value, ALLOWED);
-                default
-            }
-        }
+        let found = self.parsed(key, ALLOWED, |value| {
+            let found = humantime::parse_duration(value.as_str()?).ok()?;
+            within(found, SHORTEST..=LONGEST)
+        });
+        found.unwrap_or(default)
     }
 
     /// A number of bytes from 1 to 2 GiB - 1 (what a Kafka request can carry), or `default`. Text with a unit, or a bare number.
     pub(super) fn size(&self, key: &'static str, default: i32) -> i32 {
-        let Some(value) = self.value(key) else {
-            return default;
-        };
-        match size_bytes(value.get_ref()).and_then(|bytes| i32::try_from(bytes).ok()) {
-            Some(bytes) if bytes > 0 => bytes,
-            _ => {
-                self.refuse(
-                    key,
-                    value,
-                    "a size in quotes from \"1B\" to below \"2GiB\", such as \"16MiB\"",
-                );
-                default
-            }
-        }
+        const ALLOWED: &str = "a size in quotes from \"1B\" to below \"2GiB\", such as \"16MiB\"";
+        let found = self.parsed(key, ALLOWED, |value| {
+            within(size_bytes(value)?, 1..=i32::MAX)
+        });
+        found.unwrap_or(default)
     }
 
     /// A number of bytes above zero, or `default`; for memory of this process.
     pub(super) fn memory(&self, key: &'static str, default: usize) -> usize {
-        let Some(value) = self.value(key) else {
-            return default;
-        };
+        const ALLOWED: &str = "a size in quotes from \"1B\" to \"1PiB\", such as \"48MiB\"";
         // More than 1 PiB is a typing error, or an overflow in the parser.
-        match size_bytes(value.get_ref()).and_then(|bytes| usize::try_from(bytes).ok()) {
-            Some(bytes) if (1..=1 << 50).contains(&bytes) => bytes,
-            _ => {
-                self.refuse(
-                    key,
-                    value,
-                    "a size in quotes from \"1B\" to \"1PiB\", such as \"48MiB\"",
-                );
-                default
-            }
-        }
+        let found = self.parsed(key, ALLOWED, |value| {
+            within(size_bytes(value)?, 1..=1 << 50)
+        });
+        found.unwrap_or(default)
     }
 
     /// A value of `choices`, or `default`.
-    pub(super) fn choice<T: Clone>(
+    pub(super) fn choice<T: Copy>(
         &self,
         key: &'static str,
         default: T,
         choices: &[(&str, T)],
     ) -> T {
-        let Some(value) = self.value(key) else {
-            return default;
-        };
-        let found = bare(value.get_ref());
-        let hit = choices
-            .iter()
-            .find(|(name, _)| found.as_deref() == Some(*name));
-        hit.map(|(_, choice)| choice.clone()).unwrap_or_else(|| {
-            let names: Vec<_> = choices.iter().map(|(name, _)| *name).collect();
-            self.refuse(key, value, &names.join(" or "));
-            default
-        })
+        let names: Vec<_> = choices.iter().map(|(name, _)| *name).collect();
+        let found = self.parsed(key, &names.join(" or "), |value| {
+            let found = bare(value)?;
+            choices.iter().find(|(name, _)| *name == found)
+        });
+        found.map_or(default, |(_, choice)| *choice)
+    }
+
+    /// The value of `key`, if the key exists. Records a fault if `parse` refuses the value.
+    fn parsed<T>(
+        &self,
+        key: &'static str,
+        allowed: &str,
+        parse: impl FnOnce(&DeValue<'d>) -> Option<T>,
+    ) -> Option<T> {
+        let value = self.value(key)?;
+        let parsed = parse(value.get_ref());
+        if parsed.is_none() {
+            self.refuse(key, value, allowed);
+        }
+        parsed
     }
 
     /// Records a fault of `key` at byte `at`.
@@ -493,30 +473,18 @@ impl<'d> Section<'d> {
         let message = format!("found {found} ({kind}), allowed: {allowed}");
         self.report(key, value.span().start, &message);
     }
-
-    fn missing(&self, key: &str, example: &str) {
-        if !self.is_mute() {
-            self.report(
-                key,
-                self.at,
-                &format!("is missing; it must be set, such as {key} = {example}"),
-            );
-        }
-    }
-
-    fn mute(&self) {
-        self.known.borrow_mut().push(MUTE);
-    }
-
-    fn is_mute(&self) -> bool {
-        self.known.borrow().contains(&MUTE)
-    }
 }
 
 /// Marks a section whose type is wrong. No real key is empty.
 const MUTE: &str = "";
 const SHORTEST: Duration = Duration::from_millis(1);
 const LONGEST: Duration = Duration::from_secs(24 * 86_400);
+
+fn within<F, T: TryFrom<F> + PartialOrd>(found: F, range: RangeInclusive<T>) -> Option<T> {
+    T::try_from(found)
+        .ok()
+        .filter(|found| range.contains(found))
+}
 
 fn integer(value: &DeValue<'_>) -> Option<i64> {
     let found = value.as_integer()?;

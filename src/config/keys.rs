@@ -11,7 +11,7 @@ use super::takeover::read_takeover;
 use super::{
     Acks, AclFilter, Append, Config, Connection, Destination, Fetch, Fill, Group, Groups, Http,
     Limits, Listener, Log, LogFormat, Mirror, NameFilter, NamePatterns, OnUnselected, Policy,
-    Quotas, Source, State, Topics, Verify, read_address,
+    Quotas, Source, State, Topics, Verify, read_address, read_advertised,
 };
 use crate::domain::address::Address;
 use crate::domain::failback::recreate::OnDivergence;
@@ -32,15 +32,13 @@ const CONFIG_EXCLUDE: [&str; 6] = [
 ];
 
 /// Reads every table. If a fault was recorded, the value is meaningless.
-pub(super) fn read(root: Section<'_>) -> Config {
-    let destination = read_destination(root.section("destination"));
-    let listener = read_listener(root.section("listener"));
-    let http = read_http(root.section("http"), &listener);
-    let state = read_state(root.section("state"));
-    let group = read_group(root.section("group"));
-    let peers_section = root.section("peers");
-    let peers = read_security(peers_section.section("security"));
-    peers_section.finish();
+pub(super) fn read(root: &Section<'_>) -> Config {
+    let destination = root.read("destination", read_destination);
+    let listener = root.read("listener", read_listener);
+    let http = root.read("http", |http| read_http(http, &listener));
+    let state = root.read("state", read_state);
+    let group = root.read("group", read_group);
+    let peers = root.read("peers", |peers| peers.read("security", read_security));
     let limits = root.section("limits");
     let memory_bytes = limits.memory("memory", 48 << 20);
     let connections = limits.integer(
@@ -50,8 +48,8 @@ pub(super) fn read(root: Section<'_>) -> Config {
         "a whole number from 2 to 65536",
     );
     let request_max_bytes = read_request_max_bytes(&limits);
-    let verify = read_verify(root.section("verify"));
-    let log = read_log(root.section("log"));
+    let verify = root.read("verify", read_verify);
+    let log = root.read("log", read_log);
     let mut mirrors: Vec<Mirror> = Vec::new();
     let sections = root.sections("mirror");
     if !root.has("mirror") || (sections.is_empty() && root.is_empty_list("mirror")) {
@@ -62,7 +60,8 @@ pub(super) fn read(root: Section<'_>) -> Config {
     }
     let mut largest_fetch_bytes = 0;
     for section in sections {
-        let mirror = read_mirror(section, &destination, &mirrors);
+        let mirror = read_mirror(&section, &destination, &mirrors);
+        section.finish();
         largest_fetch_bytes =
             largest_fetch_bytes.max(usize::try_from(mirror.fetch.max_bytes).unwrap_or(0));
         mirrors.push(mirror);
@@ -75,7 +74,6 @@ pub(super) fn read(root: Section<'_>) -> Config {
         limits.report_at_value("memory", &message);
     }
     limits.finish();
-    root.finish();
     Config {
         destination,
         listener,
@@ -85,7 +83,7 @@ pub(super) fn read(root: Section<'_>) -> Config {
         peers,
         limits: Limits {
             memory_bytes,
-            connections: usize::try_from(connections).unwrap_or(2),
+            connections,
             request_max_bytes,
         },
         verify,
@@ -94,16 +92,16 @@ pub(super) fn read(root: Section<'_>) -> Config {
     }
 }
 
-fn read_destination(section: Section<'_>) -> Destination {
+fn read_destination(section: &Section<'_>) -> Destination {
     let broker_id = section.integer(
         "broker_id",
         -1,
-        0..=i64::from(i32::MAX),
+        0..=i32::MAX,
         "the node.id of a broker, a whole number from 0",
     );
-    let destination = Destination {
-        broker_id: i32::try_from(broker_id).ok().filter(|id| *id >= 0),
-        bootstrap_servers: read_servers(&section)
+    Destination {
+        broker_id: Some(broker_id).filter(|id| *id >= 0),
+        bootstrap_servers: read_servers(section)
             .into_iter()
             .map(|(server, _)| server)
             .collect(),
@@ -113,22 +111,17 @@ fn read_destination(section: Section<'_>) -> Destination {
             connect_timeout: section.duration("connect_timeout", Duration::from_secs(10)),
             socket_buffer_bytes: u32::try_from(section.size("socket_buffer", -1)).ok(),
         },
-        security: read_security(section.section("security")),
-        takeover: read_takeover(section.section("takeover")),
-    };
-    section.finish();
-    destination
+        security: section.read("security", read_security),
+        takeover: section.read("takeover", read_takeover),
+    }
 }
 
-fn read_verify(section: Section<'_>) -> Verify {
-    let percent = section.integer("percent", 1, 0..=100, "a whole number from 0 to 100");
-    let verify = Verify {
+fn read_verify(section: &Section<'_>) -> Verify {
+    Verify {
+        percent: section.integer("percent", 1, 0..=100, "a whole number from 0 to 100"),
         enabled: section.flag("enabled", true),
-        percent: u64::try_from(percent).unwrap_or(0),
         interval: section.duration("interval", Duration::from_secs(3600)),
-    };
-    section.finish();
-    verify
+    }
 }
 
 /// The upper limit is Kafka's own `socket.request.max.bytes`.
@@ -142,34 +135,21 @@ fn read_request_max_bytes(limits: &Section<'_>) -> usize {
     found
 }
 
-fn read_listener(section: Section<'_>) -> Listener {
+fn read_listener(section: &Section<'_>) -> Listener {
     let insecure = section.flag("insecure", false);
-    let tls = read_server_tls(section.section("tls"), true);
-    let sasl = section.section("sasl");
-    let users_file = path(&sasl, "users_file");
-    if sasl.is_there() {
-        sasl.require(
-            users_file.is_some(),
-            "users_file",
-            "\"/etc/truemirror/users.toml\"",
-        );
-    }
-    sasl.finish();
+    let tls = section.read("tls", |tls| read_server_tls(tls, true));
+    let users_file = section.read("sasl", |sasl| {
+        if sasl.is_there() {
+            sasl.require("users_file", "\"/etc/truemirror/users.toml\"");
+        }
+        path(sasl, "users_file")
+    });
     let logs_in =
         users_file.is_some() || tls.as_ref().is_some_and(|tls| tls.client_ca_file.is_some());
-    let exposure = Exposure {
-        secured: tls.is_some() && logs_in,
-        insecure,
-        remedy: "[listener.tls] with a client_ca_file or with [listener.sasl]",
-    };
-    let (bind, _) = read_bind(&section, "127.0.0.1:9494", &exposure);
-    let advertised = section.optional_text("advertised").and_then(|text| {
-        let parsed = read_address(&text.text);
-        parsed
-            .map_err(|error| section.report("advertised", text.at, &error.to_string()))
-            .ok()
-    });
-    section.finish();
+    let may_expose = insecure || (tls.is_some() && logs_in);
+    let remedy = "[listener.tls] with a client_ca_file or with [listener.sasl]";
+    let (bind, _) = read_bind(section, "127.0.0.1:9494", may_expose, remedy);
+    let advertised = read_advertised(section);
     Listener {
         bind,
         advertised,
@@ -179,22 +159,18 @@ fn read_listener(section: Section<'_>) -> Listener {
     }
 }
 
-fn read_http(section: Section<'_>, listener: &Listener) -> Http {
+fn read_http(section: &Section<'_>, listener: &Listener) -> Http {
     let insecure = section.flag("insecure", false);
-    let tls = read_server_tls(section.section("tls"), false);
-    let token = secret(&section, "token_file", "token_env");
-    let exposure = Exposure {
-        secured: tls.is_some() && token.is_some(),
-        insecure,
-        remedy: "[http.tls] and a token_file",
-    };
-    let (bind, at) = read_bind(&section, "127.0.0.1:9495", &exposure);
+    let tls = section.read("tls", |tls| read_server_tls(tls, false));
+    let token = secret(section, "token_file", "token_env");
+    let may_expose = insecure || (tls.is_some() && token.is_some());
+    let remedy = "[http.tls] and a token_file";
+    let (bind, at) = read_bind(section, "127.0.0.1:9495", may_expose, remedy);
     if bind.port() != 0 && bind == listener.bind {
         let message =
             format!("{bind} is also the address of listener.bind, allowed: another address");
         section.report("bind", at, &message);
     }
-    section.finish();
     Http {
         bind,
         insecure,
@@ -203,15 +179,13 @@ fn read_http(section: Section<'_>, listener: &Listener) -> Http {
     }
 }
 
-/// Decides whether a port may be reachable from other machines.
-struct Exposure {
-    secured: bool,
-    insecure: bool,
-    remedy: &'static str,
-}
-
-/// An address to listen on and its place in the file.
-fn read_bind(section: &Section<'_>, default: &str, exposure: &Exposure) -> (SocketAddr, usize) {
+/// An address to listen on and its place in the file. Only with `may_expose` may other machines reach it.
+fn read_bind(
+    section: &Section<'_>,
+    default: &str,
+    may_expose: bool,
+    remedy: &str,
+) -> (SocketAddr, usize) {
     let text = section.text("bind", default);
     let bind = text.text.parse::<SocketAddr>().unwrap_or_else(|_| {
         let message = format!(
@@ -221,18 +195,17 @@ fn read_bind(section: &Section<'_>, default: &str, exposure: &Exposure) -> (Sock
         section.report("bind", text.at, &message);
         SocketAddr::from(([127, 0, 0, 1], 0))
     });
-    if !(bind.ip().is_loopback() || exposure.insecure || exposure.secured) {
+    if !bind.ip().is_loopback() && !may_expose {
         let message = format!(
-            "other machines can reach {bind} without TLS and login, allowed: a loopback address, or this address together with {}, or \
-             with insecure = true",
-            exposure.remedy
+            "other machines can reach {bind} without TLS and login, allowed: a loopback address, or this address together with {remedy}, or \
+             with insecure = true"
         );
         section.report("bind", text.at, &message);
     }
     (bind, text.at)
 }
 
-fn read_state(section: Section<'_>) -> State {
+fn read_state(section: &Section<'_>) -> State {
     let topic = section.text("topic", "__mirror_state");
     if !is_topic_name(&topic.text) {
         let message = format!(
@@ -241,33 +214,22 @@ fn read_state(section: Section<'_>) -> State {
         );
         section.report("topic", topic.at, &message);
     }
-    let state = State {
+    State {
         topic: topic.text,
-        partitions: i32::try_from(section.integer("partitions", 50, 1..=1_000, "1 to 1000"))
-            .unwrap_or(50),
-        replication_factor: i16::try_from(section.integer(
-            "replication_factor",
-            3,
-            1..=100,
-            "1 to 100",
-        ))
-        .unwrap_or(3),
-    };
-    section.finish();
-    state
+        partitions: section.integer("partitions", 50, 1..=1_000, "1 to 1000"),
+        replication_factor: section.integer("replication_factor", 3, 1..=100, "1 to 100"),
+    }
 }
 
-fn read_group(section: Section<'_>) -> Group {
-    let group = Group {
+fn read_group(section: &Section<'_>) -> Group {
+    Group {
         id: section.text("id", "truemirror").text,
         member_id: section.optional_text("member_id").map(|text| text.text),
         session_timeout: section.duration("session_timeout", Duration::from_secs(10)),
-    };
-    section.finish();
-    group
+    }
 }
 
-fn read_log(section: Section<'_>) -> Log {
+fn read_log(section: &Section<'_>) -> Log {
     let level = section.text("level", "info");
     if let Err(reason) = check_level(&level.text) {
         let message = format!(
@@ -280,7 +242,6 @@ fn read_log(section: Section<'_>) -> Log {
     let choices = [("\"text\"", LogFormat::Text), ("\"json\"", LogFormat::Json)];
     let format = section.choice("format", LogFormat::Text, &choices);
     let hide_records = section.flag("hide_records", false);
-    section.finish();
     Log {
         level: level.text,
         format,
@@ -307,15 +268,15 @@ fn check_level(level: &str) -> Result<(), String> {
         .map_err(|error| error.to_string())
 }
 
-fn read_mirror(section: Section<'_>, destination: &Destination, earlier: &[Mirror]) -> Mirror {
+fn read_mirror(section: &Section<'_>, destination: &Destination, earlier: &[Mirror]) -> Mirror {
     let name = section.required_text("name", "\"eu-to-us\"");
     if let Some(name) = &name {
-        check_name(&section, name, earlier);
+        check_name(section, name, earlier);
     }
-    let topics = read_topics(section.section("topics"));
-    let mut acls = read_acls(section.section("acls"));
+    let topics = section.read("topics", read_topics);
+    let mut acls = section.read("acls", read_acls);
     acls.set_mirrored(topics.filter.clone());
-    let mirror = Mirror {
+    Mirror {
         name: name.map_or_else(String::new, |name| name.text),
         metadata_refresh_interval: section
             .duration("metadata_refresh_interval", Duration::from_secs(30)),
@@ -327,22 +288,19 @@ fn read_mirror(section: Section<'_>, destination: &Destination, earlier: &[Mirro
                 ("\"acl\"", ReadOnlyPolicy::Acl),
             ],
         ),
-        source: read_source(section.section("source"), destination),
+        source: section.read("source", |source| read_source(source, destination)),
         topics,
-        groups: read_groups(section.section("groups")),
+        groups: section.read("groups", read_groups),
         acls,
-        quotas: read_quotas(section.section("quotas")),
-        fetch: read_fetch(
-            section.section("fetch"),
-            destination.connection.request_timeout,
-        ),
-        append: read_append(section.section("append")),
-        fill: read_fill(section.section("fill")),
-        policy: read_policy(section.section("policy"), destination),
-        retry: read_retry(section.section("retry")),
-    };
-    section.finish();
-    mirror
+        quotas: section.read("quotas", read_quotas),
+        fetch: section.read("fetch", |fetch| {
+            read_fetch(fetch, destination.connection.request_timeout)
+        }),
+        append: section.read("append", read_append),
+        fill: section.read("fill", read_fill),
+        policy: section.read("policy", |policy| read_policy(policy, destination)),
+        retry: section.read("retry", read_retry),
+    }
 }
 
 const LONGEST_NAME: usize = 249;
@@ -373,8 +331,8 @@ fn check_name(section: &Section<'_>, name: &Text, earlier: &[Mirror]) {
     }
 }
 
-fn read_source(section: Section<'_>, destination: &Destination) -> Source {
-    let servers = read_servers(&section);
+fn read_source(section: &Section<'_>, destination: &Destination) -> Source {
+    let servers = read_servers(section);
     for (server, at) in &servers {
         if destination.bootstrap_servers.contains(server) {
             let message = format!(
@@ -384,13 +342,11 @@ fn read_source(section: Section<'_>, destination: &Destination) -> Source {
             section.report("bootstrap_servers", *at, &message);
         }
     }
-    let source = Source {
+    Source {
         bootstrap_servers: servers.into_iter().map(|(server, _)| server).collect(),
         cluster_id: section.optional_text("cluster_id").map(|found| found.text),
-        security: read_security(section.section("security")),
-    };
-    section.finish();
-    source
+        security: section.read("security", read_security),
+    }
 }
 
 fn read_servers(section: &Section<'_>) -> Vec<(Address, usize)> {
@@ -410,19 +366,19 @@ fn read_servers(section: &Section<'_>) -> Vec<(Address, usize)> {
     servers
 }
 
-fn read_topics(section: Section<'_>) -> Topics {
+fn read_topics(section: &Section<'_>) -> Topics {
     let include = section.required_texts("include", "[\"orders\", \"payments-.*\"]");
-    let topics = Topics {
+    Topics {
         filter: NameFilter {
-            include: read_patterns(&section, "include", include),
-            exclude: read_patterns(&section, "exclude", section.texts("exclude", &["__.*"])),
+            include: read_patterns(section, "include", include),
+            exclude: read_patterns(section, "exclude", section.texts("exclude", &["__.*"])),
         },
         config_exclude: read_patterns(
-            &section,
+            section,
             "config_exclude",
             section.texts("config_exclude", &CONFIG_EXCLUDE),
         ),
-        replication_factor: read_replication_factor(&section),
+        replication_factor: read_replication_factor(section),
         on_unselected: section.choice(
             "on_unselected",
             OnUnselected::Stop,
@@ -431,25 +387,21 @@ fn read_topics(section: Section<'_>) -> Topics {
                 ("\"keep\"", OnUnselected::Keep),
             ],
         ),
-    };
-    section.finish();
-    topics
+    }
 }
 
-fn read_groups(section: Section<'_>) -> Groups {
-    let groups = Groups {
+fn read_groups(section: &Section<'_>) -> Groups {
+    Groups {
         sync: section.flag("sync", true),
         filter: NameFilter {
-            include: read_patterns(&section, "include", section.texts("include", &[".*"])),
-            exclude: read_patterns(&section, "exclude", section.texts("exclude", &[])),
+            include: read_patterns(section, "include", section.texts("include", &[".*"])),
+            exclude: read_patterns(section, "exclude", section.texts("exclude", &[])),
         },
         interval: section.duration("interval", Duration::from_secs(10)),
-    };
-    section.finish();
-    groups
+    }
 }
 
-fn read_acls(section: Section<'_>) -> AclFilter {
+fn read_acls(section: &Section<'_>) -> AclFilter {
     const KEY: &str = "include";
     let mut filter = AclFilter::default();
     for text in section.texts(KEY, &[]) {
@@ -463,26 +415,23 @@ fn read_acls(section: Section<'_>) -> AclFilter {
             section.report(KEY, text.at, &message);
         }
     }
-    section.finish();
     filter
 }
 
-fn read_quotas(section: Section<'_>) -> Quotas {
-    let quotas = Quotas {
+fn read_quotas(section: &Section<'_>) -> Quotas {
+    Quotas {
         sync: section.flag("sync", false),
-    };
-    section.finish();
-    quotas
+    }
 }
 
 fn read_replication_factor(section: &Section<'_>) -> i16 {
     const KEY: &str = "replication_factor";
     const ALLOWED: &str = "-1 (the destination's default) or a whole number from 1 to 32767";
-    let found = section.integer(KEY, -1, -1..=i64::from(i16::MAX), ALLOWED);
+    let found = section.integer(KEY, -1, -1..=i16::MAX, ALLOWED);
     if found == 0 {
         section.report_at_value(KEY, &format!("found 0, allowed: {ALLOWED}"));
     }
-    i16::try_from(found).unwrap_or(-1)
+    found
 }
 
 fn read_patterns(section: &Section<'_>, key: &'static str, texts: Vec<Text>) -> NamePatterns {
@@ -499,7 +448,7 @@ fn read_patterns(section: &Section<'_>, key: &'static str, texts: Vec<Text>) -> 
     patterns
 }
 
-fn read_fetch(section: Section<'_>, request_timeout: Duration) -> Fetch {
+fn read_fetch(section: &Section<'_>, request_timeout: Duration) -> Fetch {
     let fetchers = section.integer(
         "fetchers_per_broker",
         1,
@@ -507,13 +456,13 @@ fn read_fetch(section: Section<'_>, request_timeout: Duration) -> Fetch {
         "a whole number from 1 to 64",
     );
     let fetch = Fetch {
-        fetchers_per_broker: usize::try_from(fetchers).unwrap_or(1),
+        fetchers_per_broker: fetchers,
         max_bytes: section.size("max_bytes", 4 << 20),
         partition_max_bytes: section.size("partition_max_bytes", 1 << 20),
         has_fixed_sizes: section.has("max_bytes") || section.has("partition_max_bytes"),
         min_bytes: section.size("min_bytes", 1),
         max_wait: section.duration("max_wait", Duration::from_millis(500)),
-        max_bytes_per_second: read_rate(&section),
+        max_bytes_per_second: read_rate(section),
     };
     for (key, bytes) in [
         ("partition_max_bytes", fetch.partition_max_bytes),
@@ -535,24 +484,21 @@ fn read_fetch(section: Section<'_>, request_timeout: Duration) -> Fetch {
         );
         section.report_at_value("max_wait", &message);
     }
-    section.finish();
     fetch
 }
 
-fn read_append(section: Section<'_>) -> Append {
+fn read_append(section: &Section<'_>) -> Append {
     let max_in_flight = section.integer("max_in_flight", 5, 1..=5, "a whole number from 1 to 5");
-    let append = Append {
+    Append {
         acks: section.choice(
             "acks",
             Acks::Leader,
             &[("1", Acks::Leader), ("\"all\"", Acks::All)],
         ),
-        max_in_flight: usize::try_from(max_in_flight).unwrap_or(1),
+        max_in_flight,
         back_off: section.flag("back_off", true),
-        max_bytes_per_second: read_rate(&section),
-    };
-    section.finish();
-    append
+        max_bytes_per_second: read_rate(section),
+    }
 }
 
 /// `None` without a limit.
@@ -561,20 +507,18 @@ fn read_rate(section: &Section<'_>) -> Option<usize> {
     Some(found).filter(|bytes| *bytes != usize::MAX)
 }
 
-fn read_fill(section: Section<'_>) -> Fill {
-    let fill = Fill {
+fn read_fill(section: &Section<'_>) -> Fill {
+    Fill {
         prefix_limit: section.integer(
             "prefix_limit",
             10_000_000_000,
             0..=i64::MAX,
             "a whole number of offsets, 0 or more",
         ),
-    };
-    section.finish();
-    fill
+    }
 }
 
-fn read_policy(section: Section<'_>, destination: &Destination) -> Policy {
+fn read_policy(section: &Section<'_>, destination: &Destination) -> Policy {
     let policy = Policy {
         on_gap: section.choice(
             "on_gap",
@@ -598,11 +542,10 @@ fn read_policy(section: Section<'_>, destination: &Destination) -> Policy {
             "\"truncate\" needs the table [destination.takeover], because truemirror must join the brokers of the destination to do it",
         );
     }
-    section.finish();
     policy
 }
 
-fn read_retry(section: Section<'_>) -> RetryPolicy {
+fn read_retry(section: &Section<'_>) -> RetryPolicy {
     let attempts = section.integer(
         "max_attempts",
         100,
@@ -612,7 +555,7 @@ fn read_retry(section: Section<'_>) -> RetryPolicy {
     let retry = RetryPolicy {
         initial: section.duration("initial", Duration::from_secs(1)),
         max: section.duration("max", Duration::from_secs(300)),
-        max_attempts: u32::try_from(attempts).unwrap_or(1),
+        max_attempts: attempts,
     };
     if retry.max < retry.initial {
         let message = format!(
@@ -622,6 +565,5 @@ fn read_retry(section: Section<'_>) -> RetryPolicy {
         );
         section.report_at_value("max", &message);
     }
-    section.finish();
     retry
 }

@@ -15,14 +15,15 @@ use std::fmt;
 use std::fs::File;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::io::Read;
-use std::net::{IpAddr, SocketAddr};
+use std::net::{Ipv6Addr, SocketAddr};
+use std::num::NonZeroU16;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 pub use self::acls::AclFilter;
 pub use self::changes::Changes;
-use self::document::Document;
 pub use self::document::{ConfigError, ConfigErrors};
+use self::document::{Document, Section};
 pub use self::filter::{NameFilter, NamePatterns};
 pub use self::security::{
     ClientTls, Identity, Login, Oauth, OauthClient, Sasl, SecretSource, Security, ServerTls,
@@ -370,33 +371,24 @@ fn read_address(text: &str) -> Result<Address, HostPortError> {
         found: text.to_owned(),
     };
     let (host, port) = text.rsplit_once(':').ok_or_else(bad)?;
-    let port = port
-        .parse::<u16>()
-        .ok()
-        .filter(|port| *port > 0)
-        .ok_or_else(bad)?;
-    let host = match host
-        .strip_prefix('[')
-        .and_then(|rest| rest.strip_suffix(']'))
-    {
-        Some(inner) if matches!(inner.parse::<IpAddr>(), Ok(IpAddr::V6(_))) => inner,
-        Some(_) => return Err(bad()),
-        None => host,
-    };
+    let port = port.parse::<NonZeroU16>().map_err(|_| bad())?.get();
     let plain = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '-' | '_');
-    let is_name = !host.is_empty() && host.chars().all(plain);
-    if is_name
-        || host
-            .parse::<IpAddr>()
-            .is_ok_and(|ip| ip.is_ipv6() && text.starts_with('['))
-    {
-        Ok(Address {
-            host: host.to_ascii_lowercase().into(),
-            port,
-        })
-    } else {
-        Err(bad())
-    }
+    let in_brackets = host
+        .strip_prefix('[')
+        .and_then(|rest| rest.strip_suffix(']'));
+    let host = match in_brackets {
+        Some(inner) if inner.parse::<Ipv6Addr>().is_ok() => inner,
+        None if !host.is_empty() && host.chars().all(plain) => host,
+        _ => return Err(bad()),
+    };
+    let host = host.to_ascii_lowercase().into();
+    Ok(Address { host, port })
+}
+
+fn read_advertised(section: &Section<'_>) -> Option<Address> {
+    let text = section.optional_text("advertised")?;
+    let report = |error: HostPortError| section.report("advertised", text.at, &error.to_string());
+    read_address(&text.text).map_err(report).ok()
 }
 
 impl Mirror {
@@ -480,10 +472,12 @@ impl Security {
 fn parse<T>(
     file: &str,
     text: &str,
-    read: impl FnOnce(document::Section<'_>) -> T,
+    read: impl FnOnce(&Section<'_>) -> T,
 ) -> Result<T, ConfigErrors> {
     let (document, table) = Document::parse(file, text)?;
-    let found = read(document.root(table.get_ref()));
+    let root = document.root(table.get_ref());
+    let found = read(&root);
+    root.finish();
     let faults = document.into_errors();
     if faults.is_empty() {
         Ok(found)
@@ -499,25 +493,15 @@ fn read_file(path: &Path) -> Result<(String, String), ConfigErrors> {
     let file = path.display().to_string();
     let mut bytes = Vec::new();
     let read = File::open(path).and_then(|opened| opened.take(LARGEST + 1).read_to_end(&mut bytes));
-    match read {
-        Ok(_) if u64::try_from(bytes.len()).is_ok_and(|length| length <= LARGEST) => {
-            match decode(&bytes) {
-                Ok(text) => Ok((file, text.into_owned())),
-                Err(what) => Err(ConfigErrors::whole_file(
-                    &file,
-                    format!("cannot be read: {what}"),
-                )),
-            }
-        }
-        Ok(_) => Err(ConfigErrors::whole_file(
-            &file,
-            "the file is larger than 1 MiB, so it is not a configuration".to_owned(),
-        )),
-        Err(error) => Err(ConfigErrors::whole_file(
-            &file,
-            format!("cannot be read: {error}"),
-        )),
+    let unreadable =
+        |why: &dyn fmt::Display| ConfigErrors::whole_file(&file, format!("cannot be read: {why}"));
+    let length = read.map_err(|error| unreadable(&error))?;
+    if u64::try_from(length).is_ok_and(|length| length > LARGEST) {
+        let message = "the file is larger than 1 MiB, so it is not a configuration";
+        return Err(ConfigErrors::whole_file(&file, message.to_owned()));
     }
+    let text = decode(&bytes).map_err(|why| unreadable(&why))?;
+    Ok((file, text.into_owned()))
 }
 
 renamed!(HostPort = Address);

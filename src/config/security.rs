@@ -159,7 +159,7 @@ pub struct ServerTls {
 }
 
 /// Reads a table of client keys, `[....security]`.
-pub(super) fn read_security(section: Section<'_>) -> Security {
+pub(super) fn read_security(section: &Section<'_>) -> Security {
     const PROTOCOLS: [(&str, (bool, bool)); 4] = [
         ("\"PLAINTEXT\"", (false, false)),
         ("\"SSL\"", (true, false)),
@@ -167,77 +167,35 @@ pub(super) fn read_security(section: Section<'_>) -> Security {
         ("\"SASL_SSL\"", (true, true)),
     ];
     let (tls, sasl) = section.choice("protocol", (false, false), &PROTOCOLS);
-    let client_tls = ClientTls {
-        ca_file: path(&section, "ca_file"),
-        identity: read_identity(&section),
+    let needs = |wanted: &str| {
+        format!(
+            "has no effect without protocol = {wanted}, allowed: set that protocol, or remove the key"
+        )
+    };
+    let tls = section.only_if(tls, &needs("\"SSL\" or \"SASL_SSL\""), || ClientTls {
+        ca_file: path(section, "ca_file"),
+        identity: read_identity(section),
         verify_hostname: section.flag("verify_hostname", true),
-    };
-    let login = read_sasl(&section, sasl);
-    let misplaced = |keys: &[&str], wanted: &str| {
-        for key in keys.iter().filter(|key| section.has(key)) {
-            section.report_at_value(
-                key,
-                &format!("has no effect without protocol = {wanted}, allowed: set that protocol, or remove the key"),
-            );
-        }
-    };
-    if !tls {
-        misplaced(
-            &[
-                "ca_file",
-                "cert_file",
-                "key_file",
-                "key_password_file",
-                "key_password_env",
-                "verify_hostname",
-            ],
-            "\"SSL\" or \"SASL_SSL\"",
-        );
-    }
-    if !sasl {
-        misplaced(
-            &[
-                "sasl_mechanism",
-                "username",
-                "password_file",
-                "password_env",
-                "oauth_token_url",
-                "oauth_client_id",
-                "oauth_client_secret_file",
-                "oauth_client_secret_env",
-                "oauth_scope",
-                "oauth_ca_file",
-                "oauth_token_file",
-                "oauth_token_command",
-                "oauth_extensions",
-            ],
-            "\"SASL_PLAINTEXT\" or \"SASL_SSL\"",
-        );
-    }
-    section.finish();
-    Security {
-        tls: tls.then_some(client_tls),
-        sasl: login.filter(|_| sasl),
-    }
-}
-
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Mechanism {
-    Plain,
-    ScramSha256,
-    ScramSha512,
-    OauthBearer,
+    });
+    let needs_sasl = needs("\"SASL_PLAINTEXT\" or \"SASL_SSL\"");
+    let sasl = section
+        .only_if(sasl, &needs_sasl, || read_sasl(section, sasl))
+        .flatten();
+    Security { tls, sasl }
 }
 
 /// Reads the login, if the protocol has one. Reads all keys in any case, because unread keys count as unknown.
 fn read_sasl(section: &Section<'_>, requested: bool) -> Option<Sasl> {
-    const MECHANISMS: [(&str, Mechanism); 4] = [
-        ("\"SCRAM-SHA-512\"", Mechanism::ScramSha512),
-        ("\"SCRAM-SHA-256\"", Mechanism::ScramSha256),
-        ("\"PLAIN\"", Mechanism::Plain),
-        ("\"OAUTHBEARER\"", Mechanism::OauthBearer),
+    /// `None` for a mechanism without a password.
+    type WithPassword = Option<fn(Login) -> Sasl>;
+    const MECHANISMS: [(&str, WithPassword); 4] = [
+        ("\"SCRAM-SHA-512\"", Some(Sasl::ScramSha512)),
+        ("\"SCRAM-SHA-256\"", Some(Sasl::ScramSha256)),
+        ("\"PLAIN\"", Some(Sasl::Plain)),
+        ("\"OAUTHBEARER\"", None),
     ];
-    let mechanism = section.choice("sasl_mechanism", Mechanism::ScramSha512, &MECHANISMS);
+    let mechanism =
+        section.choice::<WithPassword>("sasl_mechanism", Some(Sasl::ScramSha512), &MECHANISMS);
     let username = section.optional_text("username").map(|text| text.text);
     let password = secret(section, "password_file", "password_env");
     let token_url = section.optional_text("oauth_token_url");
@@ -254,7 +212,7 @@ fn read_sasl(section: &Section<'_>, requested: bool) -> Option<Sasl> {
     if !requested {
         return None;
     }
-    if mechanism == Mechanism::OauthBearer {
+    let Some(mechanism) = mechanism else {
         if let Some(token) = fetched {
             return Some(Sasl::OauthBearer(Oauth { token, extensions }));
         }
@@ -271,20 +229,16 @@ fn read_sasl(section: &Section<'_>, requested: bool) -> Option<Sasl> {
             }
             good
         });
-        for (there, key, example) in [
-            (
-                token_url.is_some(),
-                "oauth_token_url",
-                "\"https://login.example.org/oauth2/token\"",
-            ),
-            (client_id.is_some(), "oauth_client_id", "\"truemirror\""),
-            (
-                client_secret.is_some(),
+        section.require(
+            "oauth_token_url",
+            "\"https://login.example.org/oauth2/token\"",
+        );
+        section.require("oauth_client_id", "\"truemirror\"");
+        if client_secret.is_none() {
+            section.require(
                 "oauth_client_secret_file",
                 "\"/etc/truemirror/client-secret\"",
-            ),
-        ] {
-            section.require(there, key, example);
+            );
         }
         let client = OauthClient {
             token_url: url?.text.clone(),
@@ -297,22 +251,15 @@ fn read_sasl(section: &Section<'_>, requested: bool) -> Option<Sasl> {
             token: TokenOrigin::Endpoint(client),
             extensions,
         }));
+    };
+    section.require("username", "\"truemirror\"");
+    if password.is_none() {
+        section.require("password_file", "\"/etc/truemirror/password\"");
     }
-    section.require(username.is_some(), "username", "\"truemirror\"");
-    section.require(
-        password.is_some(),
-        "password_file",
-        "\"/etc/truemirror/password\"",
-    );
-    let login = Login {
+    Some(mechanism(Login {
         username: username?,
         password: password?,
-    };
-    Some(match mechanism {
-        Mechanism::Plain => Sasl::Plain(login),
-        Mechanism::ScramSha256 => Sasl::ScramSha256(login),
-        Mechanism::ScramSha512 | Mechanism::OauthBearer => Sasl::ScramSha512(login),
-    })
+    }))
 }
 
 /// The origin of tokens from a file or a program.
@@ -362,19 +309,18 @@ fn read_extensions(section: &Section<'_>) -> Vec<(String, String)> {
 }
 
 /// Reads `[listener.tls]` or `[http.tls]`, if the file has the table.
-pub(super) fn read_server_tls(section: Section<'_>, client_ca: bool) -> Option<ServerTls> {
+pub(super) fn read_server_tls(section: &Section<'_>, client_ca: bool) -> Option<ServerTls> {
     let there = section.is_there();
-    let identity = read_identity(&section);
+    let identity = read_identity(section);
     if there && !section.has("cert_file") && !section.has("key_file") {
-        section.require(false, "cert_file", "\"/etc/truemirror/tls.crt\"");
-        section.require(false, "key_file", "\"/etc/truemirror/tls.key\"");
+        section.require("cert_file", "\"/etc/truemirror/tls.crt\"");
+        section.require("key_file", "\"/etc/truemirror/tls.key\"");
     }
     let client_ca_file = if client_ca {
-        path(&section, "client_ca_file")
+        path(section, "client_ca_file")
     } else {
         None
     };
-    section.finish();
     Some(ServerTls {
         identity: identity.filter(|_| there)?,
         client_ca_file,
@@ -386,16 +332,8 @@ fn read_identity(section: &Section<'_>) -> Option<Identity> {
     let key_file = path(section, "key_file");
     let key_password = secret(section, "key_password_file", "key_password_env");
     if cert_file.is_some() != key_file.is_some() {
-        section.require(
-            cert_file.is_some(),
-            "cert_file",
-            "\"/etc/truemirror/tls.crt\"",
-        );
-        section.require(
-            key_file.is_some(),
-            "key_file",
-            "\"/etc/truemirror/tls.key\"",
-        );
+        section.require("cert_file", "\"/etc/truemirror/tls.crt\"");
+        section.require("key_file", "\"/etc/truemirror/tls.key\"");
     }
     Some(Identity {
         cert_file: cert_file?,

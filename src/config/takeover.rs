@@ -3,8 +3,8 @@
 use std::net::SocketAddr;
 
 use super::document::Section;
-use super::read_address;
 use super::security::{Login, Security, ServerTls, read_security, read_server_tls, secret};
+use super::{read_address, read_advertised};
 use crate::domain::address::Address;
 
 /// `[destination.takeover]`
@@ -27,14 +27,13 @@ pub struct Takeover {
 }
 
 /// Reads the table, if it is there.
-pub(super) fn read_takeover(section: Section<'_>) -> Option<Takeover> {
+pub(super) fn read_takeover(section: &Section<'_>) -> Option<Takeover> {
     const BROKER_ID: &str = "a node.id that no broker and no controller has, a whole number from 0";
     const BIND: &str = "\"10.0.0.5:9095\"";
-    let security = read_security(section.section("security"));
-    let tls = read_server_tls(section.section("tls"), true);
-    let sasl = read_login(section.section("sasl"));
+    let security = section.read("security", read_security);
+    let tls = section.read("tls", |tls| read_server_tls(tls, true));
+    let sasl = section.read("sasl", read_login);
     if !section.is_there() {
-        section.finish();
         return None;
     }
     let mut controllers = Vec::new();
@@ -44,8 +43,8 @@ pub(super) fn read_takeover(section: Section<'_>) -> Option<Takeover> {
             Err(error) => section.report("controllers", text.at, &error.to_string()),
         }
     }
-    section.require(section.has("broker_id"), "broker_id", "900");
-    let broker_id = section.integer("broker_id", 0, 0..=i64::from(i32::MAX), BROKER_ID);
+    section.require("broker_id", "900");
+    let broker_id = section.integer("broker_id", 0, 0..=i32::MAX, BROKER_ID);
     let bind = section.required_text("bind", BIND).map(|text| {
         let bind = text.text.parse::<SocketAddr>().ok();
         // The other brokers get this address as it is.
@@ -59,16 +58,11 @@ pub(super) fn read_takeover(section: Section<'_>) -> Option<Takeover> {
         }
         bind
     });
-    let advertised = section.optional_text("advertised").and_then(|text| {
-        read_address(&text.text)
-            .map_err(|error| section.report("advertised", text.at, &error.to_string()))
-            .ok()
-    });
-    section.finish();
+    let advertised = read_advertised(section);
     let bind = bind.flatten()?;
     Some(Takeover {
         controllers,
-        broker_id: i32::try_from(broker_id).unwrap_or(0),
+        broker_id,
         bind,
         advertised: advertised.unwrap_or_else(|| Address {
             host: bind.ip().to_string().into(),
@@ -80,15 +74,16 @@ pub(super) fn read_takeover(section: Section<'_>) -> Option<Takeover> {
     })
 }
 
-fn read_login(section: Section<'_>) -> Option<Login> {
+fn read_login(section: &Section<'_>) -> Option<Login> {
     let username = section.optional_text("username");
-    let password = secret(&section, "password_file", "password_env");
+    let password = secret(section, "password_file", "password_env");
     if section.is_there() {
-        section.require(username.is_some(), "username", "\"kafka\"");
+        section.require("username", "\"kafka\"");
         let example = "\"/etc/truemirror/broker-password\"";
-        section.require(password.is_some(), "password_file", example);
+        if password.is_none() {
+            section.require("password_file", example);
+        }
     }
-    section.finish();
     Some(Login {
         username: username?.text,
         password: password?,
