@@ -186,11 +186,7 @@ pub async fn may_describe_group(
         Err(error) => match error.code() {
             Some(ErrorCode::GROUP_AUTHORIZATION_FAILED) => Ok(false),
             // The broker sends these codes only for groups that we may describe.
-            Some(
-                ErrorCode::NOT_COORDINATOR
-                | ErrorCode::COORDINATOR_NOT_AVAILABLE
-                | ErrorCode::COORDINATOR_LOAD_IN_PROGRESS,
-            ) => Ok(true),
+            Some(code) if code.is_of_coordinator() => Ok(true),
             _ => Err(error),
         },
     }

@@ -282,10 +282,18 @@ impl LogAppender {
         let Some((broker, _)) = self.known_leader() else {
             return Response::Lost;
         };
-        let Ok(connection) = self.cluster.broker(broker, Lane::State).await else {
+        let response = self
+            .produce_at(broker, batch)
+            .await
+            .unwrap_or(Response::Lost);
+        if !matches!(response, Response::Appended { .. }) {
             self.cluster.request_refresh();
-            return Response::Lost;
-        };
+        }
+        response
+    }
+
+    async fn produce_at(&self, broker: BrokerId, batch: Bytes) -> Option<Response> {
+        let connection = self.cluster.broker(broker, Lane::State).await.ok()?;
         let request = ProduceRequest {
             transactional_id: None,
             acks: -1,
@@ -299,28 +307,13 @@ impl LogAppender {
                 }],
             }],
         };
-        match connection
-            .enqueue_produce(&request, self.request_timeout)
-            .await
-        {
-            Ok(response) => {
-                let mut partitions = response
-                    .responses
-                    .into_iter()
-                    .flat_map(|topic| topic.partition_responses);
-                let result = partitions.next();
-                let result = result.map_or(Response::Lost, |response| classify(&response));
-                if !matches!(result, Response::Appended { .. }) {
-                    self.cluster.request_refresh();
-                }
-                result
-            }
-            Err(error) => {
-                debug!(partition = %self.partition, error = %chain(&error), "append was not answered");
-                self.cluster.request_refresh();
-                Response::Lost
-            }
-        }
+        let response = connection.enqueue_produce(&request, self.request_timeout);
+        let response = response.await.inspect_err(|error| {
+            debug!(partition = %self.partition, error = %chain(error), "append was not answered");
+        });
+        let topics = response.ok()?.responses;
+        let mut partitions = topics.iter().flat_map(|topic| &topic.partition_responses);
+        partitions.next().map(classify)
     }
 
     fn known_leader(&self) -> Option<(BrokerId, LeaderEpoch)> {

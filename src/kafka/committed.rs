@@ -19,13 +19,7 @@ pub struct Committed {
 /// The offsets that a group has committed, or the error of the broker that does not give them.
 pub type GroupOffsets = Result<BTreeMap<TopicPartition, Committed>, ErrorCode>;
 
-/// True for an retriable error soon: a coordinator moves, or still loads its state.
+/// True for a retriable error: a coordinator moves, or still loads its state.
 pub(crate) fn passes(code: ErrorCode) -> bool {
-    let of_coordinator = matches!(
-        code,
-        ErrorCode::COORDINATOR_LOAD_IN_PROGRESS
-            | ErrorCode::COORDINATOR_NOT_AVAILABLE
-            | ErrorCode::NOT_COORDINATOR
-    );
-    of_coordinator || may_pass(code)
+    code.is_of_coordinator() || may_pass(code)
 }

@@ -8,22 +8,22 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, Weak};
+use std::sync::{Arc, Weak};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
 use bytes::Bytes;
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::sync::{Notify, mpsc, oneshot};
+use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tracing::debug;
 
 pub use super::driver::Throttling;
-use super::driver::{Health, Held, Shared, State, Waiter, run};
+use super::driver::{Held, Shared, Waiter, run};
 pub use super::errors::{LostReason, RequestError, UnsupportedVersion};
-use crate::wire::api::api_versions::{ApiVersionsRequest, ApiVersionsResponse};
+use crate::wire::api::api_versions::{ApiVersion, ApiVersionsRequest, ApiVersionsResponse};
 use crate::wire::api::fetch::{FetchRequest, LAST_BY_NAME, LAST_FOR_CONSUMERS};
 use crate::wire::api::produce::ProduceRequest;
 use crate::wire::bounded::{DecodeError, Reader};
@@ -67,18 +67,13 @@ const LOGIN_FRAME_BYTES: usize = 256 * 1024;
 /// The response to a queued request, as a future. Dropping it does not take the request back.
 #[must_use = "the answer says whether the request succeeded"]
 pub struct Pending<R: Request> {
-    outcome: Outcome<R>,
+    outcome: Outcome<R::Response>,
     /// Keeps the connection open until the response arrives.
     _connection: Arc<Handle>,
 }
 
-enum Outcome<R: Request> {
-    Waits(
-        &'static str,
-        oneshot::Receiver<Result<R::Response, RequestError>>,
-    ),
-    Failed(Option<RequestError>),
-}
+/// The channel for the response, or why the request was not queued.
+type Outcome<T> = Result<oneshot::Receiver<Result<T, RequestError>>, RequestError>;
 
 impl<R: Request> fmt::Debug for Pending<R> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -92,20 +87,17 @@ impl<R: Request> Future for Pending<R> {
     type Output = Result<R::Response, RequestError>;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
-        let stopped = |api| RequestError::Lost {
-            api,
-            reason: Arc::new(LostReason::Stopped),
+        let stopped = |_| {
+            Err(RequestError::Lost {
+                api: R::NAME,
+                reason: Arc::new(LostReason::Stopped),
+            })
         };
         match &mut self.outcome {
-            Outcome::Waits(api, receiver) => {
-                let api = *api;
-                Pin::new(receiver)
-                    .poll(cx)
-                    .map(|outcome| outcome.unwrap_or_else(|_| Err(stopped(api))))
-            }
-            Outcome::Failed(error) => {
-                Poll::Ready(Err(error.take().unwrap_or_else(|| stopped(R::NAME))))
-            }
+            Ok(receiver) => Pin::new(receiver)
+                .poll(cx)
+                .map(|sent| sent.unwrap_or_else(stopped)),
+            Err(error) => Poll::Ready(Err(error.clone())),
         }
     }
 }
@@ -156,19 +148,7 @@ impl Connection {
         // The queue has room for every request that may wait for a response, and for those of a login. So it is never full before
         // that limit is reached.
         let (frames, queue) = mpsc::channel(options.max_in_flight.saturating_add(LOGIN_FRAMES));
-        let shared = Arc::new(Shared {
-            state: Mutex::new(State {
-                health: Health::Open,
-                waiters: VecDeque::new(),
-                held: None,
-                next_correlation_id: 0,
-                throttled_until: None,
-                throttling: Throttling::default(),
-            }),
-            deadlines_changed: Notify::new(),
-            close: Notify::new(),
-            ended: CancellationToken::new(),
-        });
+        let shared = Arc::<Shared>::default();
         let peer: Arc<str> = peer.into();
         tasks.spawn(run(stream, queue, Arc::clone(&shared), Arc::clone(&peer)));
         let handle = Arc::new(Handle {
@@ -254,21 +234,15 @@ impl Connection {
         timeout: Duration,
         expected_bytes: usize,
     ) -> Pending<R> {
-        let outcome = match self.version_of::<R>().map(|version| version.min(highest)) {
-            Ok(version) => self.handle.enqueue(
-                turn,
-                request,
-                version,
-                timeout,
-                expected_bytes,
-                decode_response::<R>,
-            ),
-            Err(unsupported) => Outcome::Failed(Some(unsupported.into())),
-        };
-        Pending {
-            outcome,
-            _connection: Arc::clone(&self.handle),
-        }
+        let outcome = self
+            .version_of::<R>()
+            .map_err(RequestError::from)
+            .and_then(|version| {
+                let (version, decode) = (version.min(highest), decode_response::<R>);
+                self.handle
+                    .enqueue(turn, request, version, timeout, expected_bytes, decode)
+            });
+        self.handle.pending(outcome)
     }
 
     /// Sends a request of a login and waits for its response. [`Self::hold`] does not hold it back.
@@ -285,13 +259,13 @@ impl Connection {
     /// Holds back all requests except those of a login, until the returned guard is dropped. Then they are sent.
     pub(super) fn hold(&self) -> HoldGuard {
         let mut state = self.handle.shared.state();
-        if let Health::Open = state.health {
+        if state.lost.is_none() {
             state.held.get_or_insert_default();
         }
         HoldGuard(self.clone())
     }
 
-    /// Ends the connection because the login could not be renewed.
+    /// Ends the connection for this reason.
     pub(super) fn poison(&self, reason: LostReason) {
         self.handle.shared.poison(reason);
         self.handle.shared.close.notify_one();
@@ -314,10 +288,7 @@ impl Connection {
         timeout: Duration,
     ) -> Pending<ProduceRequest> {
         if frame.acks == 0 {
-            return Pending {
-                outcome: Outcome::Failed(Some(RequestError::NoAnswerAsked)),
-                _connection: Arc::clone(&self.handle),
-            };
+            return self.handle.pending(Err(RequestError::NoAnswerAsked));
         }
         self.enqueue(frame, timeout)
     }
@@ -336,21 +307,17 @@ impl Connection {
 
     /// True until the connection is poisoned.
     pub fn is_usable(&self) -> bool {
-        matches!(self.handle.shared.state().health, Health::Open)
+        self.handle.shared.state().lost.is_none()
     }
 
     /// Why the connection is poisoned; `None` if it is usable.
     pub fn lost_reason(&self) -> Option<Arc<LostReason>> {
-        match &self.handle.shared.state().health {
-            Health::Open => None,
-            Health::Poisoned(reason) => Some(Arc::clone(reason)),
-        }
+        self.handle.shared.state().lost.clone()
     }
 
     /// Closes the connection for all its handles. Requests in flight end with [`RequestError::Lost`].
     pub fn close(&self) {
-        self.handle.shared.poison(LostReason::Closed);
-        self.handle.shared.close.notify_one();
+        self.poison(LostReason::Closed);
     }
 
     /// The number of requests that wait for responses.
@@ -443,6 +410,13 @@ enum Turn {
 }
 
 impl Handle {
+    fn pending<R: Request>(self: &Arc<Self>, outcome: Outcome<R::Response>) -> Pending<R> {
+        Pending {
+            outcome,
+            _connection: Arc::clone(self),
+        }
+    }
+
     fn enqueue<R: Request>(
         &self,
         turn: Turn,
@@ -451,14 +425,11 @@ impl Handle {
         timeout: Duration,
         expected_bytes: usize,
         decode: fn(i16, &mut Reader) -> Result<R::Response, DecodeError>,
-    ) -> Outcome<R> {
+    ) -> Outcome<R::Response> {
         let api = R::NAME;
-        let failed = |error| Outcome::Failed(Some(error));
+        let unencodable = |source| RequestError::Encode { api, source };
         let encoded = RequestFrame::encode(request, version, &self.options.client_id);
-        let frame = match encoded {
-            Ok(frame) => frame,
-            Err(source) => return failed(RequestError::Encode { api, source }),
-        };
+        let frame = encoded.map_err(unencodable)?;
         let (sender, receiver) = oneshot::channel();
         let complete = Box::new(
             move |shared: &Shared, outcome: Result<Bytes, RequestError>| {
@@ -476,22 +447,18 @@ impl Handle {
         );
 
         let mut state = self.shared.state();
-        if let Health::Poisoned(reason) = &state.health {
-            let reason = Arc::clone(reason);
-            return failed(RequestError::NotSent { api, reason });
+        if let Some(reason) = state.lost.clone() {
+            return Err(RequestError::NotSent { api, reason });
         }
         let held = state.held.as_ref().map_or(0, VecDeque::len);
         let in_flight = state.waiters.len().saturating_add(held);
         let full = RequestError::QueueFull { api, in_flight };
         // A login finds room even if other requests have filled the queue.
         if in_flight >= self.options.max_in_flight && turn == Turn::Usual {
-            return failed(full);
+            return Err(full);
         }
         let correlation_id = state.next_correlation_id;
-        let frame = match frame.number(correlation_id) {
-            Ok(frame) => frame,
-            Err(source) => return failed(RequestError::Encode { api, source }),
-        };
+        let frame = frame.number(correlation_id).map_err(unencodable)?;
         state.next_correlation_id = correlation_id.checked_add(1).unwrap_or(0);
         let now = Instant::now();
         let starts = state.throttled_until.map_or(now, |until| until.max(now));
@@ -513,10 +480,10 @@ impl Handle {
             && let Some(held) = &mut state.held
         {
             held.push_back(Held { frame, waiter });
-            return Outcome::Waits(api, receiver);
+            return Ok(receiver);
         }
         if self.frames.try_send(frame).is_err() {
-            return failed(full);
+            return Err(full);
         }
         let earliest = state
             .waiters
@@ -527,7 +494,7 @@ impl Handle {
         if earliest {
             self.shared.deadlines_changed.notify_one();
         }
-        Outcome::Waits(api, receiver)
+        Ok(receiver)
     }
 }
 
@@ -541,7 +508,7 @@ fn versions_request() -> ApiVersionsRequest {
 /// Requests the broker's versions. A broker that does not support our version of ApiVersions answers in version 0 with
 /// UNSUPPORTED_VERSION (35), usually with its range (KIP-511). Then the request is sent again in a version that the broker
 /// supports.
-async fn negotiate(handle: &Handle, timeout: Duration) -> Result<Versions, RequestError> {
+async fn negotiate(handle: &Arc<Handle>, timeout: Duration) -> Result<Versions, RequestError> {
     let request = versions_request();
     let (min, max) = (
         *ApiVersionsRequest::VERSIONS.start(),
@@ -558,19 +525,9 @@ async fn negotiate(handle: &Handle, timeout: Duration) -> Result<Versions, Reque
             expected_bytes,
             read_versions,
         );
-        let outcome = match outcome {
-            Outcome::Waits(api, receiver) => receiver.await.unwrap_or_else(|_| {
-                Err(RequestError::Lost {
-                    api,
-                    reason: Arc::new(LostReason::Stopped),
-                })
-            }),
-            Outcome::Failed(error) => Err(error.unwrap_or(RequestError::NoAnswerAsked)),
-        }?;
+        let outcome = handle.pending::<ApiVersionsRequest>(outcome).await?;
         if outcome.error_code.is_none() {
-            let range = |api: &crate::wire::api::api_versions::ApiVersion| {
-                (api.api_key, (api.min_version, api.max_version))
-            };
+            let range = |api: &ApiVersion| (api.api_key, (api.min_version, api.max_version));
             return Ok(outcome.api_keys.iter().map(range).collect());
         }
         let named = outcome

@@ -2,6 +2,7 @@
 //! Must not know messages: each waiting request has its own decoder.
 
 use std::collections::VecDeque;
+use std::convert::Infallible;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -49,19 +50,16 @@ pub(super) struct Waiter {
     pub(super) complete: Complete,
 }
 
-pub(super) enum Health {
-    Open,
-    Poisoned(Arc<LostReason>),
-}
-
 /// A request that waits until the login is renewed.
 pub(super) struct Held {
     pub(super) frame: SegmentedFrame,
     pub(super) waiter: Waiter,
 }
 
+#[derive(Default)]
 pub(super) struct State {
-    pub(super) health: Health,
+    /// Why the connection is poisoned; `None` while it is usable.
+    pub(super) lost: Option<Arc<LostReason>>,
     pub(super) waiters: VecDeque<Waiter>,
     /// The requests that wait while a login is renewed: nothing else may be sent then (KIP-368).
     pub(super) held: Option<VecDeque<Held>>,
@@ -71,8 +69,9 @@ pub(super) struct State {
 }
 
 /// The state that the handles and the task of a connection share.
+#[derive(Default)]
 pub(super) struct Shared {
-    pub(super) state: Mutex<State>,
+    state: Mutex<State>,
     /// The earliest deadline may have changed.
     pub(super) deadlines_changed: Notify,
     /// A handle asks the task to close the connection.
@@ -92,10 +91,10 @@ impl Shared {
         let reason = Arc::new(reason);
         let (waiters, held) = {
             let mut state = self.state();
-            if let Health::Poisoned(_) = state.health {
+            if state.lost.is_some() {
                 return;
             }
-            state.health = Health::Poisoned(Arc::clone(&reason));
+            state.lost = Some(Arc::clone(&reason));
             (std::mem::take(&mut state.waiters), state.held.take())
         };
         self.ended.cancel();
@@ -192,7 +191,7 @@ pub(super) async fn run<S>(
     let (read, write) = tokio::io::split(stream);
     // The queue stays open until the reason is stored. A caller would take a closed queue for a full queue.
     let reason = tokio::select! {
-        reason = read_responses(read, &shared) => reason,
+        Err(reason) = read_responses(read, &shared) => reason,
         reason = write_frames(write, &mut queue, &shared) => reason,
         reason = watch_deadlines(&shared) => reason,
         () = shared.close.notified() => LostReason::Closed,
@@ -245,30 +244,21 @@ async fn watch_deadlines(shared: &Shared) -> LostReason {
     }
 }
 
-async fn read_responses(mut read: impl AsyncRead + Unpin, shared: &Shared) -> LostReason {
+async fn read_responses(
+    mut read: impl AsyncRead + Unpin,
+    shared: &Shared,
+) -> Result<Infallible, LostReason> {
     let mut buffer = BytesMut::new();
     loop {
-        let body = match read_frame(&mut read, &mut buffer, shared).await {
-            Ok(body) => body,
-            Err(reason) => return reason,
-        };
-        let mut r = Reader::new(body);
-        let answered = match response_correlation_id(&mut r) {
-            Ok(id) => id,
-            Err(error) => return LostReason::Header(error),
-        };
+        let mut r = Reader::new(read_frame(&mut read, &mut buffer, shared).await?);
+        let answered = response_correlation_id(&mut r).map_err(LostReason::Header)?;
         let waiter = {
-            let mut state = shared.state();
-            let expected = state.waiters.front().map(|waiter| waiter.correlation_id);
-            if expected == Some(answered) {
-                state.waiters.pop_front()
-            } else {
-                return LostReason::Unexpected { answered, expected };
-            }
+            let waiters = &mut shared.state().waiters;
+            let expected = waiters.front().map(|waiter| waiter.correlation_id);
+            let waiter = waiters.pop_front_if(|_| expected == Some(answered));
+            waiter.ok_or(LostReason::Unexpected { answered, expected })?
         };
-        if let Some(waiter) = waiter {
-            (waiter.complete)(shared, Ok(r.rest()));
-        }
+        (waiter.complete)(shared, Ok(r.rest()));
     }
 }
 
@@ -327,10 +317,8 @@ async fn fill(
         if buffer.capacity() == buffer.len() || buffer.capacity() < wanted.min(ahead) {
             buffer.reserve(missing.min(ahead.max(buffer.len())).max(READ_BYTES));
         }
-        match read.read_buf(buffer).await {
-            Ok(0) => return Err(LostReason::ClosedByPeer),
-            Ok(_) => {}
-            Err(error) => return Err(LostReason::Io(error)),
+        if read.read_buf(buffer).await.map_err(LostReason::Io)? == 0 {
+            return Err(LostReason::ClosedByPeer);
         }
     }
     Ok(())

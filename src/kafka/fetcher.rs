@@ -198,12 +198,8 @@ impl Fetcher {
                         .partition_of(&topic.topic, topic.topic_id, data.partition_index);
                 let Some(partition) = known else { continue };
                 let fetched = read(partition, data);
-                outcome.record_bytes = fetched
-                    .batches
-                    .iter()
-                    .fold(outcome.record_bytes, |sum, batch| {
-                        sum.saturating_add(batch.bytes.len())
-                    });
+                let bytes = fetched.batches.iter().map(|batch| batch.bytes.len());
+                outcome.record_bytes = bytes.fold(outcome.record_bytes, usize::saturating_add);
                 outcome.partitions.push(fetched);
             }
         }

@@ -39,13 +39,6 @@ impl OffsetKind {
         }
     }
 
-    fn isolation_level(self) -> i8 {
-        match self {
-            Self::LastStable => 1,
-            Self::LogStart | Self::HighWatermark | Self::LogEnd => 0,
-        }
-    }
-
     fn timestamp(self) -> i64 {
         match self {
             Self::LogStart => -2,
@@ -119,7 +112,7 @@ pub async fn list_offsets(
     });
     let request = ListOffsetsRequest {
         replica_id: kind.replica_id(),
-        isolation_level: kind.isolation_level(),
+        isolation_level: i8::from(kind == OffsetKind::LastStable),
         topics: by_topic(partitions, |name, partitions| ListOffsetsTopic {
             name,
             partitions,

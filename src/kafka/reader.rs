@@ -342,17 +342,11 @@ impl VisibleReader {
                         self.options.read_committed && !reads_behind && is_open && is_readable;
                     let left = deadline.saturating_duration_since(Instant::now());
                     if left.is_zero() {
-                        let (partition, position) = (self.partition.clone(), self.position);
                         return Err(match is_readable {
-                            true => ReadError::Unavailable {
-                                partition,
-                                position,
-                                after: self.options.patience,
-                                last: Box::new(TransientError::NoBatch { watermark }),
-                            },
+                            true => self.unavailable(TransientError::NoBatch { watermark }),
                             false => ReadError::NotYet {
-                                partition,
-                                position,
+                                partition: self.partition.clone(),
+                                position: self.position,
                                 end: self.end,
                                 watermark,
                             },
@@ -376,14 +370,18 @@ impl VisibleReader {
             let pause = backoff.pause(failures, random());
             failures = failures.saturating_add(1);
             if Instant::now() + pause >= deadline {
-                return Err(ReadError::Unavailable {
-                    partition: self.partition.clone(),
-                    position: self.position,
-                    after: self.options.patience,
-                    last: Box::new(error),
-                });
+                return Err(self.unavailable(error));
             }
             sleep(pause).await;
+        }
+    }
+
+    fn unavailable(&self, last: TransientError) -> ReadError {
+        ReadError::Unavailable {
+            partition: self.partition.clone(),
+            position: self.position,
+            after: self.options.patience,
+            last: Box::new(last),
         }
     }
 
@@ -414,7 +412,7 @@ impl VisibleReader {
         let (leader, current_leader_epoch) = self
             .cluster
             .leader(&self.partition)
-            .ok_or(AttemptError::Retriable(TransientError::NoLeader))?;
+            .ok_or(TransientError::NoLeader)?;
         let broker = self.replica.unwrap_or(leader);
         let connecting = self.cluster.broker(broker, self.options.lane);
         let connection = connecting.await.map_err(TransientError::Connect)?;
@@ -452,7 +450,7 @@ impl VisibleReader {
         let data = ours
             .flat_map(|topic| topic.partitions)
             .find(|data| data.partition_index == self.partition.partition)
-            .ok_or(AttemptError::Retriable(TransientError::LeftOut))?;
+            .ok_or(TransientError::LeftOut)?;
         if data.error_code == ErrorCode::OFFSET_OUT_OF_RANGE {
             return Err(self.out_of_range(&connection, current_leader_epoch).await);
         }
@@ -461,12 +459,10 @@ impl VisibleReader {
     }
 
     fn check(&self, code: ErrorCode) -> Result<(), AttemptError> {
-        match code.ok() {
-            Ok(()) => Ok(()),
-            Err(code) if may_pass(code) => {
-                Err(AttemptError::Retriable(TransientError::Refused(code)))
-            }
-            Err(code) => Err(AttemptError::Fatal(ReadError::Refused {
+        match code {
+            ErrorCode::NONE => Ok(()),
+            code if may_pass(code) => Err(TransientError::Refused(code).into()),
+            code => Err(AttemptError::Fatal(ReadError::Refused {
                 partition: self.partition.clone(),
                 position: self.position,
                 code,
@@ -491,9 +487,7 @@ impl VisibleReader {
         let [log_start, high_watermark] = ends;
         if (log_start..=high_watermark).contains(&self.position) {
             // The offset was out of range for a moment, while the leader changed.
-            return AttemptError::Retriable(TransientError::Refused(
-                ErrorCode::OFFSET_OUT_OF_RANGE,
-            ));
+            return TransientError::Refused(ErrorCode::OFFSET_OUT_OF_RANGE).into();
         }
         AttemptError::Fatal(ReadError::OutOfRange {
             partition: self.partition.clone(),

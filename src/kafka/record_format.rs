@@ -1,6 +1,5 @@
 //! Describes records for people, and compares two records. Must not read logs.
 
-use std::fmt::Write;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
@@ -55,31 +54,20 @@ fn content(bytes: Option<&Bytes>) -> String {
     let printable = std::str::from_utf8(bytes)
         .ok()
         .filter(|text| !text.chars().any(char::is_control));
-    let mut message = match printable {
+    let shown = match printable {
         Some(text) => match text.char_indices().nth(SHOWN_CHARS) {
             None => return format!("{text:?}"),
             Some((cut, _)) => format!("{:?}...", text.get(..cut).unwrap_or_default()),
         },
         None => {
-            let mut hex = String::from("0x");
-            for byte in bytes.iter().take(SHOWN_BYTES) {
-                // Writing to a String cannot fail.
-                write!(hex, "{byte:02x}").ok();
-            }
-            if bytes.len() > SHOWN_BYTES {
-                hex.push_str("...");
-            }
-            hex
+            let first = bytes.iter().take(SHOWN_BYTES);
+            let hex: String = first.map(|byte| format!("{byte:02x}")).collect();
+            let more = if bytes.len() > SHOWN_BYTES { "..." } else { "" };
+            format!("0x{hex}{more}")
         }
     };
-    write!(
-        message,
-        " ({} bytes, CRC {:08x})",
-        bytes.len(),
-        crc32c::crc32c(bytes)
-    )
-    .ok();
-    message
+    let (length, crc) = (bytes.len(), crc32c::crc32c(bytes));
+    format!("{shown} ({length} bytes, CRC {crc:08x})")
 }
 
 /// Shortens a text of another program to `most_chars`, and removes control characters.

@@ -51,11 +51,23 @@ pub async fn tail(
     options: ReadOptions,
 ) -> Result<Tail, ReadError> {
     let (floor, end) = (range.start, range.end);
+    let most_bytes = i32::try_from(TAIL_BYTES).unwrap_or(i32::MAX);
+    let options = ReadOptions {
+        fetch_bytes: options.fetch_bytes.min(most_bytes),
+        ..options
+    };
     let last = |offsets: i64| async move {
         let mut from = end.saturating_sub(offsets).max(floor).min(end);
         let any_size = offsets == 1;
         loop {
-            match window(cluster, partition, topic_id, from..end, options, any_size).await {
+            let reader = VisibleReader::new(
+                cluster.clone(),
+                partition.clone(),
+                topic_id,
+                from..end,
+                options,
+            );
+            match window(reader, any_size).await {
                 // The log was trimmed meanwhile. The window begins higher in every round, so the loop ends.
                 Err(ReadError::OutOfRange { log_start, .. }) if log_start > from => {
                     from = log_start.min(end);
@@ -100,23 +112,11 @@ pub async fn proof_start(mut shared: VisibleReader, end: i64) -> Result<i64, Rea
     Ok(start)
 }
 
-/// Reads all batches of the range. `None` if they have too many bytes and `any_size` is false.
+/// Reads all batches of the reader. `None` if they have too many bytes and `any_size` is false.
 async fn window(
-    cluster: &Cluster,
-    partition: &TopicPartition,
-    topic_id: TopicId,
-    range: Range<i64>,
-    options: ReadOptions,
+    mut reader: VisibleReader,
     any_size: bool,
 ) -> Result<Option<Vec<VisibleBatch>>, ReadError> {
-    let options = ReadOptions {
-        fetch_bytes: options
-            .fetch_bytes
-            .min(i32::try_from(TAIL_BYTES).unwrap_or(i32::MAX)),
-        ..options
-    };
-    let mut reader =
-        VisibleReader::new(cluster.clone(), partition.clone(), topic_id, range, options);
     let mut batches = Vec::new();
     let mut size_bytes = 0_usize;
     while let Some(batch) = reader.next().await? {

@@ -13,7 +13,7 @@ use tracing::{debug, info};
 
 use super::acl_error::{AclError, acl_error, at_destination, is_certain, remedy};
 use crate::config::AclFilter;
-use crate::domain::access::acls::{AclChanges, AclRule, Operation};
+use crate::domain::access::acls::{AclChanges, AclRule};
 use crate::domain::state_topic::state::DesiredState;
 use crate::domain::status::JobName;
 use crate::domain::topics::read_only::is_probe;
@@ -21,6 +21,7 @@ use crate::kafka::acls::{ACLS_AT_ONCE, create_acls, delete_acls, describe_acls};
 use crate::kafka::admin::{Refusal, describe_cluster};
 use crate::kafka::cluster::{Lane, Side};
 use crate::kafka::connection::Connection;
+use crate::kafka::permissions::{ALTER, lacks};
 use crate::sync::context::MirrorContext;
 use crate::sync::jobs::RoundError;
 use crate::sync::rights::grant;
@@ -255,9 +256,7 @@ impl Job {
 async fn may_alter(to: &Connection, limit: Duration) -> Result<(), AclError> {
     let cluster = describe_cluster(to, limit).await;
     let cluster = cluster.map_err(|error| at_destination(&error))?;
-    let operations = cluster.cluster_authorized_operations;
-    let is_known = operations != i32::MIN;
-    if is_known && (operations >> Operation::Alter.number()) & 1 == 0 {
+    if lacks(cluster.cluster_authorized_operations, ALTER) {
         let message = format!(
             "ACLs may not be changed; {}",
             grant(Side::Destination, "Alter", "--cluster")

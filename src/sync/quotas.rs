@@ -87,13 +87,8 @@ impl Job {
             return Ok(true);
         }
         let altered = alter_quotas(&destination, &changes, limit).await;
-        let altered = altered.map_err(|error| {
-            round_error(
-                &AdminError::Request(error),
-                Side::Destination,
-                "AlterConfigs",
-            )
-        })?;
+        let unaltered = |error| round_error(&error, Side::Destination, "AlterConfigs");
+        let altered = altered.map_err(|error| unaltered(AdminError::Request(error)))?;
         let mut refused = None;
         for (entity, outcome) in altered {
             let of_entity = changes.iter().filter(|change| change.entity == entity);
@@ -117,9 +112,7 @@ impl Job {
                 }
             }
         }
-        refused.map_or(Ok(true), |error| {
-            Err(round_error(&error, Side::Destination, "AlterConfigs"))
-        })
+        refused.map_or(Ok(true), |error| Err(unaltered(error)))
     }
 }
 

@@ -114,19 +114,14 @@ pub fn encode_raw_batch(
         (None, Some(last)) => last.offset,
         (None, None) => base_offset,
     };
-    let delta_of = |offset: i64| {
-        let outside = EncodeError::Offset {
-            offset,
-            base_offset,
-            last_offset,
-        };
-        match offset
-            .checked_sub(base_offset)
-            .and_then(|delta| i32::try_from(delta).ok())
-        {
-            Some(delta) if delta >= 0 && offset <= last_offset => Ok(delta),
-            _ => Err(outside),
-        }
+    let outside = |offset| EncodeError::Offset {
+        offset,
+        base_offset,
+        last_offset,
+    };
+    let delta_of = |offset: i64| match offset.checked_sub(base_offset).map(i32::try_from) {
+        Some(Ok(delta @ 0..)) if offset <= last_offset => Ok(delta),
+        _ => Err(outside(offset)),
     };
     let last_offset_delta = delta_of(last_offset)?;
 
@@ -134,11 +129,7 @@ pub fn encode_raw_batch(
     let mut previous = None;
     for record in records {
         if previous.is_some_and(|previous| record.offset <= previous) {
-            return Err(EncodeError::Offset {
-                offset: record.offset,
-                base_offset,
-                last_offset,
-            });
+            return Err(outside(record.offset));
         }
         previous = Some(record.offset);
         // Java's long arithmetic wraps, and so do readers.

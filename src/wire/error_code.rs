@@ -56,6 +56,16 @@ impl ErrorCode {
         )
     }
 
+    /// True if the broker does not coordinate the group now: the coordinator is elsewhere, moves, or still loads its state.
+    pub(crate) fn is_of_coordinator(self) -> bool {
+        matches!(
+            self,
+            Self::NOT_COORDINATOR
+                | Self::COORDINATOR_NOT_AVAILABLE
+                | Self::COORDINATOR_LOAD_IN_PROGRESS
+        )
+    }
+
     /// `Ok` for success, else the code.
     pub fn ok(self) -> Result<(), Self> {
         if self.is_none() { Ok(()) } else { Err(self) }

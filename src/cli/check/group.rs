@@ -45,11 +45,7 @@ pub(super) async fn group(
                     return report.fail(GROUP, SIDE, found, command());
                 }
                 // This broker does not coordinate the group.
-                Some(
-                    ErrorCode::NOT_COORDINATOR
-                    | ErrorCode::COORDINATOR_NOT_AVAILABLE
-                    | ErrorCode::COORDINATOR_LOAD_IN_PROGRESS,
-                ) => {}
+                Some(code) if code.is_of_coordinator() => {}
                 _ => last_error = Some((broker, error)),
             },
         }

@@ -162,15 +162,7 @@ impl GroupMember {
     pub(super) fn failed(&mut self, error: &CallError) {
         self.failures = self.failures.saturating_add(1);
         let message = chain(error);
-        let settles = matches!(
-            error,
-            CallError::Refused {
-                code: ErrorCode::NOT_COORDINATOR
-                    | ErrorCode::COORDINATOR_NOT_AVAILABLE
-                    | ErrorCode::COORDINATOR_LOAD_IN_PROGRESS,
-                ..
-            }
-        );
+        let settles = matches!(error, CallError::Refused { code, .. } if code.is_of_coordinator());
         let enough = if settles {
             SETTLING_FAILURES_BEFORE_WARNING
         } else {

@@ -180,20 +180,16 @@ impl GroupMember {
         }
         let mut reason = "started";
         loop {
-            let error = match self.one_generation(reason).await {
-                Ok(next) => MemberError::Rejoin(next),
-                Err(error) => error,
-            };
-            match error {
-                MemberError::Fatal(error) => return error,
-                MemberError::Rejoin(next) => {
+            match self.one_generation(reason).await {
+                Err(MemberError::Fatal(error)) => return error,
+                Ok(next) | Err(MemberError::Rejoin(next)) => {
                     debug!(group = %self.options.group_id, reason = next, "joining the group again");
                     reason = next;
                     // The first retry has no pause.
                     self.failures = self.failures.saturating_add(1);
                     self.pause(self.failures.saturating_sub(1)).await;
                 }
-                MemberError::Retry(error) => {
+                Err(MemberError::Retry(error)) => {
                     self.failed(&error);
                     self.pause(self.failures).await;
                 }
@@ -210,7 +206,8 @@ impl GroupMember {
 
     async fn join(&mut self, reason: &str) -> Result<(Connection, JoinGroupResponse), MemberError> {
         loop {
-            let connection = self.connect(Lane::Group).await?;
+            let connection = self.calls.connection(Lane::Group).await;
+            let connection = connection.map_err(|error| self.lost(error))?;
             let claim = Claim {
                 owned: &self.holdings.claims(),
                 generation: self.generation,
@@ -410,11 +407,6 @@ impl GroupMember {
             group = %self.options.group_id, error = %last,
             "cannot leave the group: the coordinator removes this process when its session expires"
         );
-    }
-
-    async fn connect(&mut self, lane: Lane) -> Result<Connection, MemberError> {
-        let connection = self.calls.connection(lane).await;
-        connection.map_err(|error| self.lost(error))
     }
 
     /// Publishes how many partitions have no owner. Only the leader knows this number.

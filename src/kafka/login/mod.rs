@@ -182,7 +182,7 @@ impl Login {
         };
         tokio::task::spawn_blocking(move || read_secret(&source))
             .await
-            .map_err(|error| LoginError::Message(error.to_string()))?
+            .map_err(message)?
             .map_err(|error| LoginError::Secret(Arc::new(error)))
     }
 
@@ -218,21 +218,16 @@ impl Login {
             connection,
             timeout,
         };
-        let message = |error: &dyn fmt::Display| LoginError::Message(error.to_string());
         let last = match mechanism {
             Mechanism::Plain => {
                 let first = plain::encode(&self.user, secret.expose());
-                exchange
-                    .send(&first.map_err(|error| message(&error))?)
-                    .await?
+                exchange.send(&first.map_err(message)?).await?
             }
             Mechanism::ScramSha256 => exchange.scram(ScramHash::Sha256, secret).await?,
             Mechanism::ScramSha512 => exchange.scram(ScramHash::Sha512, secret).await?,
             Mechanism::OauthBearer => {
                 let first = oauthbearer::first_message(secret.expose(), &self.extensions);
-                let response = exchange
-                    .send(&first.map_err(|error| message(&error))?)
-                    .await?;
+                let response = exchange.send(&first.map_err(message)?).await?;
                 if let Some(why) = oauthbearer::refusal(&response.auth_bytes.0, secret.expose()) {
                     // The broker ends the login only after one more message from us (RFC 7628, 3.2.3).
                     exchange.send(&oauthbearer::ERROR_ANSWER).await.ok();
@@ -252,6 +247,10 @@ impl Login {
             words: words.to_owned(),
         }
     }
+}
+
+fn message(error: impl fmt::Display) -> LoginError {
+    LoginError::Message(error.to_string())
 }
 
 /// A login that is in progress.
@@ -289,8 +288,8 @@ impl Exchange<'_> {
         let mechanism = self.login.mechanism;
         let distrust = |source| LoginError::Scram { mechanism, source };
         let nonce = BASE64_STANDARD_NO_PAD.encode(rand::random::<[u8; 24]>());
-        let mut client = ScramClient::new(hash, &self.login.user, secret.expose(), &nonce)
-            .map_err(|error| LoginError::Message(error.to_string()))?;
+        let mut client =
+            ScramClient::new(hash, &self.login.user, secret.expose(), &nonce).map_err(message)?;
         let challenge = self.send(&client.first_message()).await?.auth_bytes.0;
         // Thousands of hashes take long and would delay all other tasks on this thread.
         let (mut client, proof) = tokio::task::spawn_blocking(move || {
@@ -298,7 +297,7 @@ impl Exchange<'_> {
             (client, proof)
         })
         .await
-        .map_err(|error| LoginError::Message(error.to_string()))?;
+        .map_err(message)?;
         let proof = proof.map_err(distrust)?;
         let last = self.send(&proof).await?;
         client.finish(&last.auth_bytes.0).map_err(distrust)?;

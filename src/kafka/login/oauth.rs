@@ -9,6 +9,7 @@ use base64::prelude::BASE64_STANDARD;
 use http_body_util::{BodyExt as _, Full, Limited};
 use hyper::body::Bytes;
 use hyper::header::{ACCEPT, AUTHORIZATION, CONTENT_TYPE, HOST, HeaderValue};
+use hyper::http::uri::{Authority, PathAndQuery};
 use hyper::{Request, StatusCode, Uri};
 use hyper_util::rt::TokioIo;
 use serde::Deserialize;
@@ -302,10 +303,8 @@ impl Endpoint {
             body.push_str("&scope=");
             body.push_str(&form(scope));
         }
-        let path = uri
-            .path_and_query()
-            .map_or("/", |path_and_query| path_and_query.as_str());
-        let host = uri.authority().map_or("", |authority| authority.as_str());
+        let path = uri.path_and_query().map_or("/", PathAndQuery::as_str);
+        let host = uri.authority().map_or("", Authority::as_str);
         Request::post(path)
             .header(HOST, host)
             .header(ACCEPT, "application/json")

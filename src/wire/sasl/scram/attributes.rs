@@ -38,12 +38,10 @@ impl<'a> Attributes<'a> {
         name: &'static str,
         field: &'static str,
     ) -> Result<&'a str, ScramError> {
-        let (attribute, rest) = match self.rest {
-            None => return Err(self.malformed(field)),
-            Some(text) => match text.split_once(',') {
-                None => (text, None),
-                Some((attribute, rest)) => (attribute, Some(rest)),
-            },
+        let text = self.rest.ok_or_else(|| self.malformed(field))?;
+        let (attribute, rest) = match text.split_once(',') {
+            None => (text, None),
+            Some((attribute, rest)) => (attribute, Some(rest)),
         };
         match attribute.split_once('=') {
             Some((found, value)) if found == name => {
@@ -139,12 +137,10 @@ pub(super) fn unescaped(name: &str) -> Option<String> {
     let mut parts = name.split('=');
     let mut username = parts.next().unwrap_or_default().to_owned();
     for part in parts {
-        let (character, rest) = if let Some(rest) = part.strip_prefix("2C") {
-            (',', rest)
-        } else if let Some(rest) = part.strip_prefix("3D") {
-            ('=', rest)
-        } else {
-            return None;
+        let (character, rest) = match part.split_at_checked(2)? {
+            ("2C", rest) => (',', rest),
+            ("3D", rest) => ('=', rest),
+            _ => return None,
         };
         username.push(character);
         username.push_str(rest);

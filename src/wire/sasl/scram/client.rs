@@ -121,13 +121,10 @@ impl ScramClient {
         let iterations = attributes.take("i", "iteration count")?;
         attributes.finish()?;
         // A server that adds nothing to the nonce could replay an earlier exchange.
-        match nonce.strip_prefix(&self.nonce) {
-            None | Some("") => {
-                return Err(ScramError::Nonce {
-                    message: SERVER_FIRST,
-                });
-            }
-            Some(_) => {}
+        if nonce.strip_prefix(&self.nonce).is_none_or(str::is_empty) {
+            return Err(ScramError::Nonce {
+                message: SERVER_FIRST,
+            });
         }
         if salt.is_empty() {
             return Err(malformed("salt"));
