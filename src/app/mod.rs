@@ -177,11 +177,7 @@ pub async fn run(config: Config, path: &Path) -> Result<(), AppError> {
             info!(signal = name, "stopping");
             Ok(())
         }
-        Some(ended) = parts.join_next() => match ended {
-            Ok(Ok(())) => Err(AppError::EndedEarly),
-            Ok(Err(error)) => Err(error),
-            Err(broken) => Err(AppError::Part(broken)),
-        },
+        Some(ended) = parts.join_next() => ended.map_err(AppError::Part).flatten().and(Err(AppError::EndedEarly)),
     };
     stop.cancel();
     // The HTTP endpoint ends last, so that it shows the mirrors stop.
@@ -230,11 +226,8 @@ impl Daemon {
             to_peers: secured(&config.peers, "peers"),
             stop: &stop,
         };
-        let compared: Vec<CancellationToken> = config
-            .mirrors
-            .iter()
-            .map(|_| CancellationToken::new())
-            .collect();
+        let mut compared = Vec::new();
+        compared.resize_with(config.mirrors.len(), CancellationToken::new);
         let identity = identity(config, &peers);
         let (wanted, work) = watch::channel(None);
         let group = start_member(&context, identity.clone(), work, &mut parts)?;
@@ -452,17 +445,17 @@ fn identity(config: &Config, listener: &host::Listener) -> Identity {
         .or_else(|| broker_id.map(|id| id.to_string()))
         .unwrap_or_else(host_name);
     let bound = listener.local_addr().unwrap_or(config.listener.bind);
-    let advertised = match &config.listener.advertised {
-        Some(advertised) => advertised.clone(),
-        None if bound.ip().is_unspecified() => Address {
-            host: host_name().into(),
+    let advertised = config
+        .listener
+        .advertised
+        .clone()
+        .unwrap_or_else(|| Address {
+            host: match bound.ip() {
+                ip if ip.is_unspecified() => host_name().into(),
+                ip => ip.to_string().into(),
+            },
             port: bound.port(),
-        },
-        None => Address {
-            host: bound.ip().to_string().into(),
-            port: bound.port(),
-        },
-    };
+        });
     Identity {
         sidecar_id: sidecar_id.into(),
         broker_id: broker_id.map(BrokerId),

@@ -39,11 +39,7 @@ impl Reload {
     /// Sends every new configuration until the stop. Logs the errors of a bad file, sets the metric, and changes nothing.
     pub(super) async fn run(mut self, stop: CancellationToken) {
         self.succeeded();
-        let watch = self.watch();
-        tokio::select! {
-            () = stop.cancelled() => {}
-            () = watch => {}
-        }
+        stop.run_until_cancelled(self.watch()).await;
     }
 
     async fn watch(&mut self) {

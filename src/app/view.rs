@@ -248,14 +248,11 @@ impl View {
                         let (model, name) = (view.states.model(), &mirror.configured.name);
                         shown.elsewhere = elsewhere(model, name, &shown.partitions);
                         delay_stops(&mut shown, &model.last_rounds(name));
-                        MirrorStatus {
-                            jobs: mirror.jobs.view(),
-                            group_repeats: mirror.jobs.repeats(),
-                            stop_estimate_seconds: Some(
-                                mirror.forecaster.stop_time().silent.as_secs_f64(),
-                            ),
-                            ..shown
-                        }
+                        shown.jobs = mirror.jobs.view();
+                        shown.group_repeats = mirror.jobs.repeats();
+                        shown.stop_estimate_seconds =
+                            Some(mirror.forecaster.stop_time().silent.as_secs_f64());
+                        shown
                     })
                     .collect(),
             }

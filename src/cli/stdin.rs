@@ -57,7 +57,16 @@ impl Input {
 
     /// Switches off the echo until the result is dropped.
     pub(super) fn hide(&self) -> Result<EchoGuard, StdinError> {
-        EchoGuard::on(self.file.as_fd().try_clone_to_owned())
+        let echo = |error: rustix::io::Errno| StdinError::Echo(error.into());
+        let terminal = self.file.as_fd().try_clone_to_owned();
+        let terminal = terminal.map_err(StdinError::Echo)?;
+        let before = tcgetattr(&terminal).map_err(echo)?;
+        let mut hidden = before.clone();
+        hidden.local_modes.remove(LocalModes::ECHO);
+        // Echo the line break, so that the next prompt starts a new line.
+        hidden.local_modes.insert(LocalModes::ECHONL);
+        tcsetattr(&terminal, OptionalActions::Flush, &hidden).map_err(echo)?;
+        Ok(EchoGuard { terminal, before })
     }
 }
 
@@ -97,20 +106,6 @@ fn read_line(mut input: impl Read) -> Result<Option<Zeroizing<String>>, StdinErr
 pub(super) struct EchoGuard {
     terminal: OwnedFd,
     before: Termios,
-}
-
-impl EchoGuard {
-    fn on(terminal: io::Result<OwnedFd>) -> Result<Self, StdinError> {
-        let echo = |error: rustix::io::Errno| StdinError::Echo(error.into());
-        let terminal = terminal.map_err(StdinError::Echo)?;
-        let before = tcgetattr(&terminal).map_err(echo)?;
-        let mut hidden = before.clone();
-        hidden.local_modes.remove(LocalModes::ECHO);
-        // Echo the line break, so that the next prompt starts a new line.
-        hidden.local_modes.insert(LocalModes::ECHONL);
-        tcsetattr(&terminal, OptionalActions::Flush, &hidden).map_err(echo)?;
-        Ok(Self { terminal, before })
-    }
 }
 
 impl Drop for EchoGuard {

@@ -34,18 +34,11 @@ impl Tools {
 
     /// The command that grants operations; `resources` are its arguments, `--cluster`, or `--topic` or `--group` and a name.
     pub(super) fn grant(&self, operations: &[&str], resources: &[&str]) -> String {
-        let mut command = self.command("kafka-acls.sh");
-        command.push_str(" --add --allow-principal ");
-        command.push_str(&quoted(&self.principal));
-        for operation in operations {
-            command.push_str(" --operation ");
-            command.push_str(operation);
-        }
-        for word in resources {
-            command.push(' ');
-            command.push_str(word);
-        }
-        command
+        let (command, principal) = (self.command("kafka-acls.sh"), quoted(&self.principal));
+        let mut words = vec![&*command, "--add", "--allow-principal", &principal];
+        words.extend(operations.iter().flat_map(|name| ["--operation", name]));
+        words.extend(resources);
+        words.join(" ")
     }
 
     /// The command that grants operations on several resources. `kind` is `--topic` or `--group`.

@@ -1,6 +1,5 @@
 //! Protects the HTTP endpoint with TLS and a bearer token. Must not know the paths. Must never show a token.
 
-use std::fmt;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -42,10 +41,8 @@ impl BearerToken {
 
     /// True if a request with these headers carries the token that the file has now.
     pub(super) async fn is_in(&self, headers: &HeaderMap) -> bool {
-        let Some(shown) = headers.get(AUTHORIZATION) else {
-            return false;
-        };
-        let Some(shown) = bearer(shown.as_bytes()) else {
+        let header = headers.get(AUTHORIZATION);
+        let Some(shown) = header.and_then(|header| bearer(header.as_bytes())) else {
             return false;
         };
         match self.fingerprint.current().await {
@@ -78,13 +75,10 @@ impl Fingerprint {
         let token = read_secret(source).map_err(|error| FileError::new(&error))?;
         // Otherwise every request would be refused, and nobody would know why.
         if !token.expose().bytes().all(|byte| byte.is_ascii_graphic()) {
-            return Err(FileError {
-                message: format!(
-                    "{source} holds no bearer token: such a token is one line of printable ASCII without spaces, make one with \
+            return Err(FileError::of(format!(
+                "{source} holds no bearer token: such a token is one line of printable ASCII without spaces, make one with \
                      openssl rand -hex 32"
-                )
-                .into(),
-            });
+            )));
         }
         let key = hmac::Key::new(hmac::HMAC_SHA256, &rand::random::<[u8; 32]>());
         let mac = hmac::sign(&key, token.expose().as_bytes());
@@ -93,12 +87,6 @@ impl Fingerprint {
 
     fn fits(&self, shown: &[u8]) -> bool {
         hmac::verify(&self.key, shown, self.mac.as_ref()).is_ok()
-    }
-}
-
-impl fmt::Debug for Fingerprint {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("***")
     }
 }
 

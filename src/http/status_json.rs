@@ -11,7 +11,7 @@ use crate::domain::status::{
 
 /// The snapshot as indented JSON: people read it with curl.
 pub(super) fn encode(status: &Status) -> Result<Vec<u8>, serde_json::Error> {
-    let mut bytes = serde_json::to_vec_pretty(&StatusJson::from(status))?;
+    let mut bytes = serde_json::to_vec_pretty(&document(status))?;
     bytes.push(b'\n');
     Ok(bytes)
 }
@@ -135,55 +135,47 @@ struct OpenTransactionJson {
     last_write_at_ms: Option<i64>,
 }
 
-impl From<&OpenTransaction> for OpenTransactionJson {
-    fn from(open: &OpenTransaction) -> Self {
-        Self {
-            producer_id: open.producer_id.0,
-            producer_epoch: open.producer_epoch,
-            start_offset: open.start_offset,
-            started_at_ms: open.started_at_ms,
-            last_write_at_ms: open.last_write_at_ms,
-        }
+fn transaction(open: &OpenTransaction) -> OpenTransactionJson {
+    OpenTransactionJson {
+        producer_id: open.producer_id.0,
+        producer_epoch: open.producer_epoch,
+        start_offset: open.start_offset,
+        started_at_ms: open.started_at_ms,
+        last_write_at_ms: open.last_write_at_ms,
     }
 }
 
-impl<'s> From<&'s Status> for StatusJson<'s> {
-    fn from(status: &'s Status) -> Self {
-        Self {
-            version: &status.version,
-            started_at_seconds: status.started_at_seconds,
-            sidecar: &status.sidecar,
-            group: GroupJson::from(&status.group),
-            destination: ClusterJson::from(&status.destination),
-            mirrors: status
-                .mirrors
-                .iter()
-                .map(|mirror| MirrorJson::new(mirror, status.recorded.get(&mirror.name)))
-                .collect(),
-        }
+fn document(status: &Status) -> StatusJson<'_> {
+    StatusJson {
+        version: &status.version,
+        started_at_seconds: status.started_at_seconds,
+        sidecar: &status.sidecar,
+        group: group(&status.group),
+        destination: cluster(&status.destination),
+        mirrors: status
+            .mirrors
+            .iter()
+            .map(|one| mirror(one, status.recorded.get(&one.name)))
+            .collect(),
     }
 }
 
-impl<'s> From<&'s GroupStatus> for GroupJson<'s> {
-    fn from(group: &'s GroupStatus) -> Self {
-        Self {
-            id: &group.id,
-            generation: group.generation,
-            may_decide: group.may_decide,
-            members: group.members.iter().map(MemberJson::from).collect(),
-        }
+fn group(group: &GroupStatus) -> GroupJson<'_> {
+    GroupJson {
+        id: &group.id,
+        generation: group.generation,
+        may_decide: group.may_decide,
+        members: group.members.iter().map(member).collect(),
     }
 }
 
-impl<'s> From<&'s MemberStatus> for MemberJson<'s> {
-    fn from(member: &'s MemberStatus) -> Self {
-        Self {
-            sidecar: &member.sidecar,
-            broker_id: member.broker_id.map(|id| id.0),
-            address: &member.address,
-            version: &member.version,
-            config_differs: member.config_differs,
-        }
+fn member(member: &MemberStatus) -> MemberJson<'_> {
+    MemberJson {
+        sidecar: &member.sidecar,
+        broker_id: member.broker_id.map(|id| id.0),
+        address: &member.address,
+        version: &member.version,
+        config_differs: member.config_differs,
     }
 }
 
@@ -191,118 +183,99 @@ fn name_of(desired: DesiredState) -> &'static str {
     desired.as_state().name()
 }
 
-impl<'s> From<&'s ClusterStatus> for ClusterJson<'s> {
-    fn from(cluster: &'s ClusterStatus) -> Self {
-        Self {
-            bootstrap_servers: &cluster.bootstrap_servers,
-            cluster_id: cluster.cluster_id.as_deref(),
-            reachable: cluster.reachable,
-            last_contact_seconds: cluster.last_contact_seconds,
-            last_error: cluster.last_error.as_deref(),
-        }
+fn cluster(cluster: &ClusterStatus) -> ClusterJson<'_> {
+    ClusterJson {
+        bootstrap_servers: &cluster.bootstrap_servers,
+        cluster_id: cluster.cluster_id.as_deref(),
+        reachable: cluster.reachable,
+        last_contact_seconds: cluster.last_contact_seconds,
+        last_error: cluster.last_error.as_deref(),
     }
 }
 
-impl<'s> MirrorJson<'s> {
-    fn new(mirror: &'s MirrorStatus, recorded: Option<&'s RecordedMirror>) -> Self {
-        let partition = |partition: &'s PartitionStatus| {
-            let desired = recorded.and_then(|mirror| mirror.topics.get(&partition.topic));
-            PartitionJson::new(partition, desired.copied())
-        };
-        let error = |error: &'s TopicError| TopicErrorJson {
-            topic: &error.topic,
-            reason: &error.reason,
-        };
-        Self {
-            name: &mirror.name,
-            desired: recorded.and_then(RecordedMirror::desired).map(name_of),
-            deleting: recorded.map(|mirror| mirror.deleting),
-            source: ClusterJson::from(&mirror.source),
-            topic_errors: mirror.topic_errors.iter().map(error).collect(),
-            jobs: mirror.jobs.iter().map(JobJson::from).collect(),
-            group_repeated_records: mirror.group_repeats,
-            stop_estimate_seconds: mirror.stop_estimate_seconds,
-            held_topics: recorded
-                .into_iter()
-                .flat_map(|mirror| &mirror.held)
-                .map(HeldTopicJson::from)
-                .collect(),
-            partitions: mirror.partitions.iter().map(partition).collect(),
-            other_partitions: mirror
-                .elsewhere
-                .iter()
-                .map(OtherPartitionJson::from)
-                .collect(),
-        }
+fn mirror<'s>(mirror: &'s MirrorStatus, recorded: Option<&'s RecordedMirror>) -> MirrorJson<'s> {
+    let own = |one: &'s PartitionStatus| {
+        let desired = recorded.and_then(|mirror| mirror.topics.get(&one.topic));
+        partition(one, desired.copied())
+    };
+    let error = |error: &'s TopicError| TopicErrorJson {
+        topic: &error.topic,
+        reason: &error.reason,
+    };
+    MirrorJson {
+        name: &mirror.name,
+        desired: recorded.and_then(RecordedMirror::desired).map(name_of),
+        deleting: recorded.map(|mirror| mirror.deleting),
+        source: cluster(&mirror.source),
+        topic_errors: mirror.topic_errors.iter().map(error).collect(),
+        jobs: mirror.jobs.iter().map(job).collect(),
+        group_repeated_records: mirror.group_repeats,
+        stop_estimate_seconds: mirror.stop_estimate_seconds,
+        held_topics: recorded
+            .into_iter()
+            .flat_map(|mirror| &mirror.held)
+            .map(held_topic)
+            .collect(),
+        partitions: mirror.partitions.iter().map(own).collect(),
+        other_partitions: mirror.elsewhere.iter().map(other_partition).collect(),
     }
 }
 
-impl<'s> From<&'s HeldTopic> for HeldTopicJson<'s> {
-    fn from(held: &'s HeldTopic) -> Self {
-        let configs = held.restored_configs.iter();
-        Self {
-            topic: &held.topic,
-            held_configs: configs
-                .map(|(name, value)| HeldConfigJson {
-                    name,
-                    restored_value: value.as_deref(),
-                })
-                .collect(),
-            write_denied: held.write_denied,
-        }
+fn held_topic(held: &HeldTopic) -> HeldTopicJson<'_> {
+    let configs = held.restored_configs.iter();
+    HeldTopicJson {
+        topic: &held.topic,
+        held_configs: configs
+            .map(|(name, value)| HeldConfigJson {
+                name,
+                restored_value: value.as_deref(),
+            })
+            .collect(),
+        write_denied: held.write_denied,
     }
 }
 
-impl<'s> From<&'s RecordedPartition> for OtherPartitionJson<'s> {
-    fn from(partition: &'s RecordedPartition) -> Self {
-        Self {
-            topic: &partition.topic,
-            partition: partition.partition,
-            state: partition.state.name(),
-            reason: partition.reason.as_deref(),
-        }
+fn other_partition(partition: &RecordedPartition) -> OtherPartitionJson<'_> {
+    OtherPartitionJson {
+        topic: &partition.topic,
+        partition: partition.partition,
+        state: partition.state.name(),
+        reason: partition.reason.as_deref(),
     }
 }
 
-impl<'s> From<&'s JobStatus> for JobJson<'s> {
-    fn from(job: &'s JobStatus) -> Self {
-        Self {
-            name: job.job.name(),
-            last_success_ms: job.last_success_ms,
-            last_error: job.last_error.as_deref(),
-        }
+fn job(job: &JobStatus) -> JobJson<'_> {
+    JobJson {
+        name: job.job.name(),
+        last_success_ms: job.last_success_ms,
+        last_error: job.last_error.as_deref(),
     }
 }
 
-impl<'s> PartitionJson<'s> {
-    fn new(partition: &'s PartitionStatus, desired: Option<DesiredState>) -> Self {
-        Self {
-            topic: &partition.topic,
-            partition: partition.partition,
-            state: partition.state.name(),
-            desired_state: desired.map(name_of),
-            reason: partition.reason.as_deref(),
-            retry_attempt: partition.retry_attempt,
-            next_retry_seconds: partition.next_retry_seconds,
-            permanent: partition.permanent,
-            source_log_start_offset: partition.source_log_start_offset,
-            source_last_stable_offset: partition.source_last_stable_offset,
-            source_high_watermark: partition.source_high_watermark,
-            destination_log_end_offset: partition.destination_log_end_offset,
-            destination_high_watermark: partition.destination_high_watermark,
-            lag_records: partition.known_lag(),
-            undecided_records: partition.undecided_records,
-            open_transaction: partition
-                .open_transaction
-                .as_ref()
-                .map(OpenTransactionJson::from),
-            lag_seconds: partition.lag_seconds,
-            verified_share: partition
-                .verified
-                .and_then(|verified| fraction(verified.share)),
-            verified_offset: partition.verified.map(|verified| verified.offset),
-            last_verified_seconds: partition.verified.map(|verified| verified.seconds),
-            records_mirrored: partition.records_mirrored,
-        }
+fn partition(partition: &PartitionStatus, desired: Option<DesiredState>) -> PartitionJson<'_> {
+    PartitionJson {
+        topic: &partition.topic,
+        partition: partition.partition,
+        state: partition.state.name(),
+        desired_state: desired.map(name_of),
+        reason: partition.reason.as_deref(),
+        retry_attempt: partition.retry_attempt,
+        next_retry_seconds: partition.next_retry_seconds,
+        permanent: partition.permanent,
+        source_log_start_offset: partition.source_log_start_offset,
+        source_last_stable_offset: partition.source_last_stable_offset,
+        source_high_watermark: partition.source_high_watermark,
+        destination_log_end_offset: partition.destination_log_end_offset,
+        destination_high_watermark: partition.destination_high_watermark,
+        lag_records: partition.known_lag(),
+        undecided_records: partition.undecided_records,
+        open_transaction: partition.open_transaction.as_ref().map(transaction),
+        lag_seconds: partition.lag_seconds,
+        verified_share: partition
+            .verified
+            .and_then(|verified| fraction(verified.share)),
+        verified_offset: partition.verified.map(|verified| verified.offset),
+        last_verified_seconds: partition.verified.map(|verified| verified.seconds),
+        records_mirrored: partition.records_mirrored,
     }
 }

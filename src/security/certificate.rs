@@ -4,7 +4,7 @@
 use std::borrow::Cow;
 use std::fs::File;
 use std::io::Read as _;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use pkcs8::EncryptedPrivateKeyInfo;
 use rustls::pki_types::pem::PemObject as _;
@@ -12,42 +12,13 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer, PrivatePkcs8KeyDer};
 use x509_parser::prelude::{FromDer as _, X509Certificate};
 use zeroize::Zeroizing;
 
-use super::secret::{Secret, SecretError, read_file, read_secret};
+use super::secret::{Secret, read_file, read_secret};
+use super::watched::FileError;
 use crate::config::{Identity, decode};
+use crate::domain::error_chain::chain;
 
 /// The largest certificate file that is read. The authorities that a system trusts take about 200 KiB.
 const LARGEST_BUNDLE_BYTES: u64 = 16 << 20;
-
-/// Why a certificate file or a key file cannot be used.
-#[derive(Debug, thiserror::Error)]
-pub(super) enum CertificateError {
-    /// The file cannot be read.
-    #[error("{} cannot be read", path.display())]
-    File {
-        /// The file.
-        path: PathBuf,
-        /// What the system says.
-        #[source]
-        source: std::io::Error,
-    },
-    /// The file can be read, but has no certificate or key that truemirror can use.
-    #[error("{} {what}", path.display())]
-    Content {
-        /// The file.
-        path: PathBuf,
-        /// What is wrong with its contents.
-        what: &'static str,
-    },
-    /// The password of the key cannot be read.
-    #[error("the password of the key in {} is missing", path.display())]
-    Password {
-        /// The file of the key.
-        path: PathBuf,
-        /// Why the password cannot be read.
-        #[source]
-        source: SecretError,
-    },
-}
 
 /// The name and the expiry date in a certificate.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -75,18 +46,13 @@ impl CertificateFacts {
 }
 
 /// Reads the certificates of a PEM file. A file without a certificate is an error.
-pub(super) fn read_certificates(
-    path: &Path,
-) -> Result<Vec<CertificateDer<'static>>, CertificateError> {
+pub(super) fn read_certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, FileError> {
     let mut bytes = Vec::new();
     let read = File::open(path).and_then(|file| {
         let mut most = file.take(LARGEST_BUNDLE_BYTES + 1);
         most.read_to_end(&mut bytes)
     });
-    let length = read.map_err(|source| CertificateError::File {
-        path: path.to_owned(),
-        source,
-    })?;
+    let length = read.map_err(|error| unreadable(path, &error))?;
     if u64::try_from(length).is_ok_and(|length| length > LARGEST_BUNDLE_BYTES) {
         return Err(content(path, "is larger than 16 MiB"));
     }
@@ -100,7 +66,7 @@ pub(super) fn read_certificates(
 }
 
 /// Reads the private key of an identity, and decrypts it if it is encrypted.
-pub(super) fn read_key(identity: &Identity) -> Result<PrivateKeyDer<'static>, CertificateError> {
+pub(super) fn read_key(identity: &Identity) -> Result<PrivateKeyDer<'static>, FileError> {
     let path = &identity.key_file;
     let bytes = read_pem(path)?;
     let text = std::str::from_utf8(&bytes).map_err(|_| content(path, "is no PEM file"))?;
@@ -111,9 +77,11 @@ pub(super) fn read_key(identity: &Identity) -> Result<PrivateKeyDer<'static>, Ce
                 "is encrypted, and no key_password_file is set",
             ));
         };
-        let password = read_secret(source).map_err(|source| CertificateError::Password {
-            path: path.clone(),
-            source,
+        let password = read_secret(source).map_err(|error| {
+            let (path, error) = (path.display(), chain(&error));
+            FileError::of(format!(
+                "the password of the key in {path} is missing: {error}"
+            ))
         })?;
         return decrypt(path, text, &password);
     }
@@ -131,7 +99,7 @@ fn decrypt(
     path: &Path,
     text: &str,
     password: &Secret,
-) -> Result<PrivateKeyDer<'static>, CertificateError> {
+) -> Result<PrivateKeyDer<'static>, FileError> {
     let (_, document) =
         pkcs8::Document::from_pem(text).map_err(|_| content(path, "has no valid encrypted key"))?;
     let info = EncryptedPrivateKeyInfo::try_from(document.as_bytes()).map_err(|_| {
@@ -146,11 +114,8 @@ fn decrypt(
     Ok(PrivatePkcs8KeyDer::from(key.as_bytes().to_vec()).into())
 }
 
-fn read_pem(path: &Path) -> Result<Zeroizing<Vec<u8>>, CertificateError> {
-    let bytes = read_file(path).map_err(|source| CertificateError::File {
-        path: path.to_owned(),
-        source,
-    })?;
+fn read_pem(path: &Path) -> Result<Zeroizing<Vec<u8>>, FileError> {
+    let bytes = read_file(path).map_err(|error| unreadable(path, &error))?;
     match unmarked(path, &bytes)? {
         Cow::Owned(text) => Ok(text.into()),
         Cow::Borrowed(_) => Ok(bytes),
@@ -159,7 +124,7 @@ fn read_pem(path: &Path) -> Result<Zeroizing<Vec<u8>>, CertificateError> {
 
 /// Removes the byte-order mark of a PEM file and converts the text to UTF-8. Without a mark the bytes stay as they are, because
 /// comments in a PEM file may have any encoding.
-fn unmarked<'b>(path: &Path, bytes: &'b [u8]) -> Result<Cow<'b, [u8]>, CertificateError> {
+fn unmarked<'b>(path: &Path, bytes: &'b [u8]) -> Result<Cow<'b, [u8]>, FileError> {
     match bytes.first() {
         Some(0xef | 0xfe | 0xff) => {
             let text = decode(bytes).map_err(|_| content(path, "is no PEM file"))?;
@@ -169,15 +134,18 @@ fn unmarked<'b>(path: &Path, bytes: &'b [u8]) -> Result<Cow<'b, [u8]>, Certifica
     }
 }
 
-fn content(path: &Path, what: &'static str) -> CertificateError {
-    CertificateError::Content {
-        path: path.to_owned(),
-        what,
-    }
+fn content(path: &Path, what: &str) -> FileError {
+    FileError::of(format!("{} {what}", path.display()))
+}
+
+fn unreadable(path: &Path, error: &std::io::Error) -> FileError {
+    content(path, &format!("cannot be read: {}", chain(error)))
 }
 
 #[cfg(test)]
 mod tests {
+    use std::path::PathBuf;
+
     use super::*;
     use crate::config::SecretSource;
 

@@ -9,7 +9,6 @@ use std::sync::{Arc, Mutex, PoisonError};
 #[derive(Debug)]
 pub struct ConnectionLimit {
     limit: usize,
-    limit_of_address: usize,
     taken: Arc<Mutex<HashMap<IpAddr, usize>>>,
 }
 
@@ -33,7 +32,6 @@ impl ConnectionLimit {
     pub fn new(limit: usize) -> Self {
         Self {
             limit,
-            limit_of_address: limit.div_ceil(2),
             taken: Arc::default(),
         }
     }
@@ -49,8 +47,8 @@ impl ConnectionLimit {
             return Err(ConnectionLimitError::AllTaken { limit: self.limit });
         }
         let of_address = taken.get(&address).copied().unwrap_or(0);
-        if of_address >= self.limit_of_address {
-            let limit = self.limit_of_address;
+        let limit = self.limit.div_ceil(2);
+        if of_address >= limit {
             return Err(ConnectionLimitError::AllOfAddress { limit });
         }
         taken.insert(address, of_address.saturating_add(1));

@@ -322,8 +322,8 @@ type Chain = (
 );
 
 fn read_identity(identity: &Identity, on_read: &CertificateCallback) -> Result<Chain, FileError> {
-    let chain = read_certificates(&identity.cert_file).map_err(|error| FileError::new(&error))?;
-    let key = read_key(identity).map_err(|error| FileError::new(&error))?;
+    let chain = read_certificates(&identity.cert_file)?;
+    let key = read_key(identity)?;
     if let Some(facts) = chain.first().and_then(CertificateFacts::of) {
         on_read(&facts);
     }
@@ -331,27 +331,23 @@ fn read_identity(identity: &Identity, on_read: &CertificateCallback) -> Result<C
 }
 
 fn mismatch(identity: &Identity, error: &rustls::Error) -> FileError {
-    FileError {
-        message: format!(
-            "the certificate in {} and the key in {} do not belong together: {error}",
-            identity.cert_file.display(),
-            identity.key_file.display()
-        )
-        .into(),
-    }
+    FileError::of(format!(
+        "the certificate in {} and the key in {} do not belong together: {error}",
+        identity.cert_file.display(),
+        identity.key_file.display()
+    ))
 }
 
 /// Reads the certificates of a file, once as trusted authorities and once as they are in the file.
 fn roots_of(path: &Path) -> Result<(RootCertStore, Vec<CertificateDer<'static>>), FileError> {
     let mut roots = RootCertStore::empty();
-    let listed = read_certificates(path).map_err(|error| FileError::new(&error))?;
+    let listed = read_certificates(path)?;
     for certificate in &listed {
-        roots.add(certificate.clone()).map_err(|error| FileError {
-            message: format!(
+        roots.add(certificate.clone()).map_err(|error| {
+            FileError::of(format!(
                 "{} has a certificate that cannot be an authority's: {error}",
                 path.display()
-            )
-            .into(),
+            ))
         })?;
     }
     Ok((roots, listed))
@@ -362,9 +358,9 @@ fn system_roots() -> Result<RootCertStore, FileError> {
     let found = rustls_native_certs::load_native_certs();
     let (good, _) = roots.add_parsable_certificates(found.certs);
     if good == 0 {
-        return Err(FileError {
-            message: "this system has no certificates of authorities: set ca_file".into(),
-        });
+        return Err(FileError::of(
+            "this system has no certificates of authorities: set ca_file",
+        ));
     }
     Ok(roots)
 }

@@ -212,15 +212,9 @@ impl Users {
                     user,
                 });
             }
-            let credential = match entry.credential.map(|text| text.parse()) {
-                None => None,
-                Some(Ok(credential)) => Some(credential),
-                Some(Err(_)) => {
-                    return Err(UsersError::Credential {
-                        path: path.to_owned(),
-                        user,
-                    });
-                }
+            let Ok(credential) = entry.credential.map(|text| text.parse()).transpose() else {
+                let path = path.to_owned();
+                return Err(UsersError::Credential { path, user });
             };
             let roles = entry.roles.into_iter().collect();
             users.insert(user, User { roles, credential });

@@ -22,8 +22,12 @@ pub struct FileError {
 impl FileError {
     /// A fault with the message of an error and of its causes.
     pub fn new(error: &(dyn std::error::Error + 'static)) -> Self {
+        Self::of(chain(error).to_string())
+    }
+
+    pub(crate) fn of(message: impl Into<Arc<str>>) -> Self {
         Self {
-            message: chain(error).to_string().into(),
+            message: message.into(),
         }
     }
 }
@@ -137,11 +141,8 @@ impl<T: Send + Sync + 'static> Watched<T> {
             }
             *known = Some(stamps);
         }
-        self.last().ok_or_else(|| {
-            fault.clone().unwrap_or_else(|| FileError {
-                message: "never read".into(),
-            })
-        })
+        let fault = || fault.clone().unwrap_or_else(|| FileError::of("never read"));
+        self.last().ok_or_else(fault)
     }
 
     /// The last good value, without a look at the files; `None` if there is none yet.

@@ -1,6 +1,5 @@
 //! The user of a connection, and which calls this user may make. Must not log anybody in.
 
-use std::fmt;
 use std::sync::Arc;
 
 use crate::security::{Roles, TlsServer, User, Users, Watched};
@@ -25,12 +24,6 @@ pub(super) enum Access {
         user: Arc<User>,
         users: Arc<Watched<Users>>,
     },
-}
-
-impl fmt::Debug for Access {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(self.name())
-    }
 }
 
 impl Access {

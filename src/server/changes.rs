@@ -229,26 +229,11 @@ impl MirrorService {
         if topics.is_empty() && remembered.is_none_or(|mirror| mirror.deleting) {
             return Err(refused(&Refusal::NotBegun));
         }
-        let mut results = Vec::new();
-        let mut to_change = Vec::new();
+        let (mut results, mut to_change) = (Vec::new(), Vec::new());
         for topic in topics {
-            let included = self
-                .configured(&mirror)
-                .is_none_or(|configured| configured.filter.matches(&topic));
-            let other = self.mirrored_by_another(&mirror, &topic);
-            if !included {
-                let message = format!(
-                    "topic {topic} is outside mirror.topics of mirror {mirror} in the configuration file; add it there first"
-                );
-                results.push(topic_result(
-                    topic,
-                    Err(failure(ErrorCode::INVALID_REQUEST, message)),
-                ));
-            } else if let Some(other) = other {
-                let refusal = Refusal::OtherMirror(other);
-                results.push(topic_result(topic, Err(refused(&refusal))));
-            } else {
-                to_change.push(topic);
+            match self.may_start(&mirror, &topic) {
+                Ok(()) => to_change.push(topic),
+                refused => results.push(topic_result(topic, refused)),
             }
         }
         if !to_change.is_empty() {
@@ -281,13 +266,24 @@ impl MirrorService {
         Ok(results)
     }
 
-    fn mirrored_by_another(&self, mirror: &Arc<str>, topic: &Arc<str>) -> Option<Arc<str>> {
+    /// Checks that the mirror selects the topic, and that no other mirror has it.
+    fn may_start(&self, mirror: &Arc<str>, topic: &Arc<str>) -> Result<(), Failure> {
+        if self
+            .configured(mirror)
+            .is_some_and(|one| !one.filter.matches(topic))
+        {
+            let message = format!(
+                "topic {topic} is outside mirror.topics of mirror {mirror} in the configuration file; add it there first"
+            );
+            return Err(failure(ErrorCode::INVALID_REQUEST, message));
+        }
         let model = self.states.model();
-        let others = model.mirrors().into_keys().filter(|other| other != mirror);
-        others.into_iter().find(|other| {
+        let mut others = model.mirrors().into_keys().filter(|other| other != mirror);
+        let other = others.find(|other| {
             let remembered = model.topic(other, topic);
             remembered.is_some_and(|topic| topic.desired != DesiredState::Stopped)
-        })
+        });
+        other.map_or(Ok(()), |other| Err(refused(&Refusal::OtherMirror(other))))
     }
 
     pub(super) async fn recover(
@@ -308,11 +304,9 @@ impl MirrorService {
                 || failed
                     .iter()
                     .any(|(key, _)| key.partition.topic == topic.topic_name);
-            let outcome = if known {
-                Ok(())
-            } else {
-                Err(refused(&Refusal::UnknownTopic))
-            };
+            let outcome = known
+                .then_some(())
+                .ok_or_else(|| refused(&Refusal::UnknownTopic));
             results.insert(topic.topic_name, outcome);
         }
         failed.retain(|(key, _)| results.contains_key(&key.partition.topic));

@@ -28,7 +28,6 @@ use super::service::Service;
 use crate::wire::frame::SegmentedFrame;
 
 /// The settings and handlers of one connection.
-#[derive(Debug)]
 pub(super) struct Connection<S> {
     pub(super) peer: SocketAddr,
     pub(super) dispatch: Dispatch<S>,
@@ -69,7 +68,7 @@ impl<S: Service> Connection<S> {
             let too_slow = ConnectionError::SlowLogin { after: limit };
             self.dispatch.access = match outcome.unwrap_or_else(|_| Err(too_slow.into())) {
                 Ok(access) => access,
-                Err(ReadEnd::Gone(_)) => return,
+                Err(ReadEnd::Gone) => return,
                 Err(ReadEnd::Rejected(error)) => return self.error_log.record(self.peer, &error),
             };
             debug!(peer = %self.peer, user = self.dispatch.access.name(), "logged in");
@@ -134,7 +133,7 @@ async fn send(
     write: &mut (impl AsyncWrite + Unpin),
     mut frame: SegmentedFrame,
 ) -> Result<(), ReadEnd> {
-    let gone = |error| ReadEnd::Gone(Some(error));
+    let gone = |_| ReadEnd::Gone;
     write.write_all_buf(&mut frame).await.map_err(gone)?;
     write.flush().await.map_err(gone)
 }
@@ -208,12 +207,17 @@ impl<R: AsyncRead + Unpin, W: AsyncWrite + Unpin> Exchange<R, W> {
                     return CloseReason::Rejected(ConnectionError::SlowReader { after });
                 }
                 Event::ReadDeadline => end = Some(self.too_late(options)),
-                Event::Frame(frame) => match self.take(connection, frame) {
-                    Ok(()) => {}
-                    // The peer cannot read the remaining responses.
-                    Err(CloseReason::Gone) => return CloseReason::Gone,
-                    Err(reason) => end = Some(reason),
-                },
+                // The peer cannot read the remaining responses.
+                Event::Frame(Err(ReadEnd::Gone)) => return CloseReason::Gone,
+                Event::Frame(Err(ReadEnd::Rejected(error))) => {
+                    end = Some(CloseReason::Rejected(error))
+                }
+                Event::Frame(Ok(frame)) => {
+                    end = self
+                        .take(connection, frame)
+                        .err()
+                        .map(CloseReason::Rejected)
+                }
             }
         }
     }
@@ -270,17 +274,10 @@ impl<R: AsyncRead + Unpin, W: AsyncWrite + Unpin> Exchange<R, W> {
     fn take<S: Service>(
         &mut self,
         connection: &Connection<S>,
-        frame: Result<bytes::Bytes, ReadEnd>,
-    ) -> Result<(), CloseReason> {
-        let frame = frame.map_err(|end| match end {
-            ReadEnd::Gone(_) => CloseReason::Gone,
-            ReadEnd::Rejected(error) => CloseReason::Rejected(error),
-        })?;
+        frame: bytes::Bytes,
+    ) -> Result<(), ConnectionError> {
         let bytes = frame.len();
-        let response = connection
-            .dispatch
-            .handle(frame)
-            .map_err(CloseReason::Rejected)?;
+        let response = connection.dispatch.handle(frame)?;
         self.requests = self.requests.saturating_add(1);
         self.held_bytes = self.held_bytes.saturating_add(bytes);
         self.working

@@ -56,18 +56,12 @@ impl MirrorService {
             .partitions_of(&name)
             .into_iter()
             .map(|(key, value)| {
-                let topic = desired.get(&key.partition.topic);
-                (
-                    key.partition.clone(),
-                    recorded(&key, &value, topic, &rounds),
-                )
+                let described = recorded(&key, &value, desired.get(&key.partition.topic), &rounds);
+                (key.partition, described)
             })
             .collect();
         for one in shown.iter().flat_map(|mirror| &mirror.partitions) {
-            let key = TopicPartition {
-                topic: Arc::clone(&one.topic),
-                partition: one.partition,
-            };
+            let key = TopicPartition::of(&one.topic, one.partition);
             let state_epoch = partitions.get(&key).map_or(-1, |known| known.state_epoch);
             let described = live(one, state_epoch, &self.sidecar);
             partitions.insert(key, described);

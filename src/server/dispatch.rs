@@ -26,7 +26,6 @@ use crate::wire::schema::{Message, Request};
 pub(super) type ResponseFrame = Option<SegmentedFrame>;
 
 /// Dispatches the requests of one peer.
-#[derive(Clone, Debug)]
 pub(super) struct Dispatch<S> {
     pub(super) service: S,
     pub(super) metrics: Metrics,

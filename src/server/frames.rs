@@ -1,7 +1,5 @@
 //! Reads frames from a stream of bytes. Must not know what is in a frame. Must never reserve as much memory as a length field claims.
 
-use std::io;
-
 use bytes::{Buf, Bytes, BytesMut};
 use tokio::io::{AsyncRead, AsyncReadExt};
 use tokio::time::Instant;
@@ -20,7 +18,7 @@ const RESERVED_BYTES: usize = 16 * 1024;
 pub(super) enum ReadEnd {
     /// The stream ended or broke.
     #[error("the peer is gone")]
-    Gone(#[source] Option<io::Error>),
+    Gone,
     /// The bytes are no frame.
     #[error(transparent)]
     Rejected(#[from] ConnectionError),
@@ -77,11 +75,9 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
             };
             self.buffer
                 .reserve(missing.clamp(LEAST_RESERVED_BYTES, RESERVED_BYTES));
-            match self.read.read_buf(&mut self.buffer).await {
-                Ok(0) => return Err(ReadEnd::Gone(None)),
-                Ok(_) => {}
-                Err(error) => return Err(ReadEnd::Gone(Some(error))),
-            }
+            let Ok(1..) = self.read.read_buf(&mut self.buffer).await else {
+                return Err(ReadEnd::Gone);
+            };
             self.begun = self.begun.or_else(|| Some(Instant::now()));
         }
     }
@@ -115,6 +111,7 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
 #[cfg(test)]
 mod tests {
     use std::collections::VecDeque;
+    use std::io;
     use std::pin::Pin;
     use std::task::{Context, Poll};
 

@@ -214,27 +214,18 @@ impl Service for MirrorService {
         let mut topics = Vec::new();
         for topic in request.topics {
             let name = topic.name;
-            let indexes: Vec<i32> = topic
-                .partitions
-                .iter()
-                .map(|partition| partition.partition_index)
-                .collect();
-            if !indexes.iter().all(|index| is_valid(&mirror, &name, *index)) {
+            let indexes = || topic.partitions.iter().map(|one| one.partition_index);
+            if !indexes().all(|index| is_valid(&mirror, &name, index)) {
                 return malformed();
             }
-            let keys = indexes
-                .iter()
-                .map(|index| MirrorPartition::new(&mirror, &name, *index))
-                .collect();
+            let keys = indexes().map(|index| MirrorPartition::new(&mirror, &name, index));
+            let keys = keys.collect();
             let responses = self.states.read_here(keys).await;
-            topics.push(ReadMirrorStatesTopicResult {
-                name,
-                partitions: indexes
-                    .into_iter()
-                    .zip(responses)
-                    .map(|(index, response)| read_result(index, response))
-                    .collect(),
-            });
+            let results = indexes().zip(responses);
+            let partitions = results
+                .map(|(index, response)| read_result(index, response))
+                .collect();
+            topics.push(ReadMirrorStatesTopicResult { name, partitions });
         }
         ReadMirrorStatesResponse {
             topics,

@@ -1,7 +1,6 @@
 //! The login of a peer: Kafka's SASL calls, step by step, before any other call. Must not read or write. Must not show which users exist:
 //! an unknown user gets the same response as a wrong password.
 
-use std::fmt;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
@@ -63,14 +62,6 @@ pub(super) struct Login {
     secure: bool,
     state: State,
     requests: u32,
-}
-
-impl fmt::Debug for Login {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Login")
-            .field("requests", &self.requests)
-            .finish_non_exhaustive()
-    }
 }
 
 impl Login {

@@ -36,30 +36,40 @@ pub(super) async fn topic(
     let name: Arc<str> = state.topic.as_str().into();
     match destination.metadata.topics.get(&name) {
         Some(topic) if topic.error.is_none() => {
-            existing(state, &name, topic.partitions.len(), destination, report).await;
+            existing(state, topic.partitions.len(), destination, report).await
         }
         Some(topic) => {
             let remedy = "look at the topic with kafka-topics.sh --describe";
-            report.fail(TOPIC, SIDE, format!("{name}: {}", topic.error), remedy);
+            return report.fail(TOPIC, SIDE, format!("{name}: {}", topic.error), remedy);
         }
-        None => missing_topic(state, &name, destination, report).await,
+        // The first start of `run` creates the topic.
+        None => match creation(state, destination).await {
+            Ok(new) => {
+                let found = format!(
+                    "{name} would be created: {} partitions, replication factor {}",
+                    new.partitions, new.replication_factor
+                );
+                report.ok(TOPIC, SIDE, found);
+            }
+            Err(error) => return report.fail(TOPIC, SIDE, error.found, error.remedy),
+        },
     }
+    permissions(&name, destination, report).await;
 }
 
 /// Checks an existing topic.
 async fn existing(
     state: &config::State,
-    name: &Arc<str>,
     partitions: usize,
     destination: &Connected,
     report: &mut CheckReport,
 ) {
+    let name = &state.topic;
     // Without the right to read configs, the row about permissions reports it.
     let (errors, configs) = errors(state, partitions, destination).await;
     if errors.is_empty() {
         let policy = configs.get("cleanup.policy");
-        let policy = policy.and_then(|policy| policy.value.as_deref());
-        let found = match policy {
+        let found = match policy.and_then(|policy| policy.value.as_deref()) {
             Some(policy) => format!("{name}, {partitions} partitions, cleanup.policy={policy}"),
             None => format!("{name}, {partitions} partitions"),
         };
@@ -67,27 +77,6 @@ async fn existing(
     }
     for error in errors {
         report.fail(TOPIC, SIDE, error.found, error.remedy);
-    }
-    permissions(name, destination, report).await;
-}
-
-/// Validates the creation of the topic, which the first start of `run` does.
-async fn missing_topic(
-    state: &config::State,
-    name: &Arc<str>,
-    destination: &Connected,
-    report: &mut CheckReport,
-) {
-    match creation(state, destination).await {
-        Ok(new) => {
-            let found = format!(
-                "{name} would be created: {} partitions, replication factor {}",
-                new.partitions, new.replication_factor
-            );
-            report.ok(TOPIC, SIDE, found);
-            permissions(name, destination, report).await;
-        }
-        Err(error) => report.fail(TOPIC, SIDE, error.found, error.remedy),
     }
 }
 

@@ -149,7 +149,7 @@ impl Canary {
         let config = AppendConfig::new(producer_id(&owner, &partition, 0));
         let (limit, clock) = (self.request_timeout, self.wall_clock_ms);
         let appender = LogAppender::new(cluster.clone(), partition, id, config, limit, clock);
-        Ok(Writer { appender })
+        Ok(Writer(appender))
     }
 
     /// The high watermark of the topic.
@@ -233,9 +233,7 @@ impl Canary {
 
 /// Writes numbered records.
 #[derive(Debug)]
-pub(super) struct Writer {
-    appender: LogAppender,
-}
+pub(super) struct Writer(LogAppender);
 
 impl Writer {
     /// Appends `count` records. Each has its own offset as its value. Returns the next offset when all in-sync replicas have them.
@@ -246,10 +244,10 @@ impl Writer {
 
     async fn try_to_write(&mut self, count: i64) -> Result<i64, StepError> {
         loop {
-            let cursor = match self.appender.settle().await {
+            let cursor = match self.0.settle().await {
                 Standing::Ready { cursor } => cursor,
                 Standing::Compare { .. } => {
-                    self.appender.compared(Comparison::Equal);
+                    self.0.compared(Comparison::Equal);
                     continue;
                 }
                 Standing::Failed(failure) => return Err(failure.into()),
@@ -262,7 +260,7 @@ impl Writer {
                 value: Some(offset.to_string().into()),
                 headers: Vec::new(),
             });
-            match self.appender.append_now(records.collect()).await {
+            match self.0.append_now(records.collect()).await {
                 Appended::Yes { .. } => return Ok(end),
                 // The next round reads the end of the log.
                 Appended::Doubt => {}

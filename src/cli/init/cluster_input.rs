@@ -18,114 +18,99 @@ use crate::kafka::dial::Secured;
 /// Time limit of a request for a token.
 const TOKEN_LIMIT: Duration = Duration::from_secs(10);
 
-/// The arguments for one cluster.
-pub(super) struct ClusterInput {
+/// Detects the security protocol of the cluster, and prompts for each missing key. `like` has the defaults of the prompts.
+pub(super) async fn detect(
     side: Side,
-    servers: Vec<Address>,
-    keys: Keys,
-}
-
-impl ClusterInput {
-    pub(super) fn new(side: Side, servers: &[Address], keys: &[(String, String)]) -> Self {
-        Self {
-            side,
-            servers: servers.to_vec(),
-            keys: Keys::new(keys),
-        }
+    servers: &[Address],
+    keys: &[(String, String)],
+    like: &Keys,
+    prompt: Option<&Prompt>,
+    files: &mut Files,
+) -> Result<Detected, InitError> {
+    let (mut servers, mut keys) = (servers.to_vec(), Keys::new(keys));
+    let (flag, question) = match side {
+        Side::Source => ("--source", "Source, the cluster to copy from"),
+        Side::Destination => ("--destination", "Destination, the cluster to copy to"),
+    };
+    let question = format!("{question} (host:port, more with commas)");
+    let security_flag = format!("{flag}-security");
+    if servers.is_empty() {
+        let prompt = prompt.ok_or(InitError::Missing { flag })?;
+        servers = prompt.read(&question, None, addresses)?;
     }
-
-    /// Detects the security protocol of the cluster, and prompts for each missing key. `like` has the defaults of the prompts.
-    pub(super) async fn detect(
-        self,
-        like: &Keys,
-        prompt: Option<&Prompt>,
-        files: &mut Files,
-    ) -> Result<Detected, InitError> {
-        let (side, mut servers, mut keys) = (self.side, self.servers, self.keys);
-        let (flag, question) = match side {
-            Side::Source => ("--source", "Source, the cluster to copy from"),
-            Side::Destination => ("--destination", "Destination, the cluster to copy to"),
+    // The error of the first try, while TLS is a guess.
+    let mut before_tls = None;
+    loop {
+        let security = keys.security(&security_flag)?;
+        let error = match metadata(side, &servers, &security).await? {
+            Ok(metadata) => {
+                let found = Detected {
+                    servers,
+                    keys,
+                    metadata,
+                };
+                print(&format!("{side}: {}\n", found.summary()))?;
+                return Ok(found);
+            }
+            Err(error) => error,
         };
-        let question = format!("{question} (host:port, more with commas)");
-        let security_flag = format!("{flag}-security");
-        if servers.is_empty() {
-            let prompt = prompt.ok_or(InitError::Missing { flag })?;
-            servers = prompt.read(&question, None, addresses)?;
+        let missing_setting = missing_setting(&error, &keys);
+        if missing_setting == Some(MissingSetting::Tls) {
+            keys.tls = true;
+            before_tls = Some(error);
+            continue;
         }
-        // The error of the first try, while TLS is a guess.
-        let mut before_tls = None;
-        loop {
-            let security = keys.security(&security_flag)?;
-            let error = match metadata(side, &servers, &security).await? {
-                Ok(metadata) => {
-                    let found = Detected {
-                        servers,
-                        keys,
-                        metadata,
-                    };
-                    print(&format!("{side}: {}\n", found.summary()))?;
-                    return Ok(found);
-                }
-                Err(error) => error,
-            };
-            let missing_setting = missing_setting(&error, &keys);
-            if missing_setting == Some(MissingSetting::Tls) {
-                keys.tls = true;
-                before_tls = Some(error);
+        let plain_error = before_tls.take().filter(|_| missing_setting.is_none());
+        // TLS did not help either.
+        keys.tls &= plain_error.is_none();
+        if let Some(MissingSetting::Mechanism(name)) = missing_setting
+            && keys.get("sasl_mechanism").is_none()
+        {
+            keys.set("sasl_mechanism", name);
+            continue;
+        }
+        if let Some(MissingSetting::Login) = missing_setting
+            && keys.is_open()
+            && !keys.login
+        {
+            keys.login = true;
+            // The keys may be there, with another protocol in mind.
+            if keys.get("username").is_some() {
                 continue;
             }
-            let plain_error = before_tls.take().filter(|_| missing_setting.is_none());
-            // TLS did not help either.
-            keys.tls &= plain_error.is_none();
-            if let Some(MissingSetting::Mechanism(name)) = missing_setting
-                && keys.get("sasl_mechanism").is_none()
-            {
-                keys.set("sasl_mechanism", name);
-                continue;
+        }
+        let reason = match (error, plain_error) {
+            (ClusterError::ClosedAtOnce { side, .. }, _) => {
+                format!("the {side} asks for a login")
             }
-            if let Some(MissingSetting::Login) = missing_setting
-                && keys.is_open()
-                && !keys.login
-            {
-                keys.login = true;
-                // The keys may be there, with another protocol in mind.
-                if keys.get("username").is_some() {
-                    continue;
-                }
-            }
-            let reason = match (error, plain_error) {
-                (ClusterError::ClosedAtOnce { side, .. }, _) => {
-                    format!("the {side} asks for a login")
-                }
-                (error, Some(plain)) => format!(
-                    "{}; a second try with TLS failed too: {}",
-                    chain(&plain),
-                    chain(&error)
-                ),
-                (error, None) => chain(&error).to_string(),
-            };
-            let Some(prompt) = prompt else {
-                let remedy =
-                    missing_setting.map(|missing_setting| missing_setting.remedy(&security_flag));
-                let remedy = remedy.map(|remedy| format!("; try {remedy}"));
-                return Err(InitError::Unreachable {
-                    reason,
-                    remedy: remedy.unwrap_or_default(),
-                });
-            };
-            prompt.show(&format!("  {reason}"))?;
-            match missing_setting {
-                None => servers = prompt.read(&question, Some(&listed(&servers)), addresses)?,
-                Some(missing_setting) => {
-                    let mut missing = Missing {
-                        side,
-                        like,
-                        keys: &mut keys,
-                        prompt,
-                        files,
-                    };
-                    missing.prompt_for(missing_setting)?;
-                }
+            (error, Some(plain)) => format!(
+                "{}; a second try with TLS failed too: {}",
+                chain(&plain),
+                chain(&error)
+            ),
+            (error, None) => chain(&error).to_string(),
+        };
+        let Some(prompt) = prompt else {
+            let remedy =
+                missing_setting.map(|missing_setting| missing_setting.remedy(&security_flag));
+            let remedy = remedy.map(|remedy| format!("; try {remedy}"));
+            return Err(InitError::Unreachable {
+                reason,
+                remedy: remedy.unwrap_or_default(),
+            });
+        };
+        prompt.show(&format!("  {reason}"))?;
+        match missing_setting {
+            None => servers = prompt.read(&question, Some(&listed(&servers)), addresses)?,
+            Some(missing_setting) => {
+                let mut missing = Missing {
+                    side,
+                    like,
+                    keys: &mut keys,
+                    prompt,
+                    files,
+                };
+                missing.prompt_for(missing_setting)?;
             }
         }
     }

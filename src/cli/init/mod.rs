@@ -14,7 +14,7 @@ use std::sync::Arc;
 
 use clap::Args;
 
-use self::cluster_input::ClusterInput;
+use self::cluster_input::detect;
 use self::files::Files;
 use self::prompt::Prompt;
 use self::security::Keys;
@@ -151,14 +151,10 @@ pub async fn init(args: &InitArgs) -> Result<Option<Config>, InitError> {
     }
     let mut files = Files::beside(path).map_err(refused)?;
 
-    let source = ClusterInput::new(Side::Source, &args.source, &args.source_security);
-    let source = source.detect(&Keys::default(), prompt, &mut files).await?;
-    let destination = ClusterInput::new(
-        Side::Destination,
-        &args.destination,
-        &args.destination_security,
-    );
-    let destination = destination.detect(&source.keys, prompt, &mut files).await?;
+    let (servers, keys, like) = (&args.source, &args.source_security, &Keys::default());
+    let source = detect(Side::Source, servers, keys, like, prompt, &mut files).await?;
+    let (servers, keys, like) = (&args.destination, &args.destination_security, &source.keys);
+    let destination = detect(Side::Destination, servers, keys, like, prompt, &mut files).await?;
     let ids = [&source, &destination].map(|end| end.metadata.cluster_id.clone());
     if let [Some(one), Some(other)] = ids
         && one == other

@@ -170,13 +170,12 @@ type Described<C = Configs> = BTreeMap<Arc<str>, Result<C, SurveyError>>;
 async fn configs(connected: &Connected, names: &[Arc<str>]) -> Described {
     let mut found = Described::new();
     for some in names.chunks(DESCRIBED_AT_ONCE) {
-        let responses = match connected.any().await {
-            Ok(connection) => describe_configs(&connection, some, connected.timeout)
-                .await
-                .map_err(|error| SurveyError::new(chain(&error).to_string(), "")),
-            Err(error) => Err(error),
+        let responses = async {
+            let connection = connected.any().await?;
+            let responses = describe_configs(&connection, some, connected.timeout).await;
+            responses.map_err(|error| SurveyError::new(chain(&error).to_string(), ""))
         };
-        match responses {
+        match responses.await {
             Ok(responses) => found.extend(responses.into_iter().map(|(name, configs)| {
                 let configs = configs.map_err(|refusal| {
                     let remedy = connected

@@ -10,7 +10,7 @@ use crate::verify::{Difference, LogRange, Outcome, PartitionReport};
 pub(super) fn encode(all: &[Verified<'_>]) -> String {
     let document = Document {
         equal: all.iter().all(|verified| verified.report.is_equal()),
-        mirrors: all.iter().map(MirrorJson::from).collect(),
+        mirrors: all.iter().map(mirror).collect(),
     };
     to_json(&document) + "\n"
 }
@@ -67,71 +67,63 @@ struct DifferenceJson<'r> {
     destination_producer_id: Option<i64>,
 }
 
-impl<'r> From<&'r Verified<'_>> for MirrorJson<'r> {
-    fn from(verified: &'r Verified<'_>) -> Self {
-        let report = &verified.report;
-        Self {
-            name: verified.mirror,
-            equal: report.is_equal(),
-            records: report.records(),
-            bytes: report.bytes(),
-            lag_offsets: report.lag_offsets(),
-            duration_seconds: report.duration.as_secs_f64(),
-            missing_topics: report.missing_topics.iter().map(|name| &**name).collect(),
-            only_at_destination: report
-                .only_at_destination
-                .iter()
-                .map(|name| &**name)
-                .collect(),
-            notes: &report.notes,
-            partitions: report.partitions.iter().map(PartitionJson::from).collect(),
-        }
+fn mirror<'r>(verified: &'r Verified<'_>) -> MirrorJson<'r> {
+    let report = &verified.report;
+    MirrorJson {
+        name: verified.mirror,
+        equal: report.is_equal(),
+        records: report.records(),
+        bytes: report.bytes(),
+        lag_offsets: report.lag_offsets(),
+        duration_seconds: report.duration.as_secs_f64(),
+        missing_topics: report.missing_topics.iter().map(|name| &**name).collect(),
+        only_at_destination: report
+            .only_at_destination
+            .iter()
+            .map(|name| &**name)
+            .collect(),
+        notes: &report.notes,
+        partitions: report.partitions.iter().map(partition).collect(),
     }
 }
 
-impl<'r> From<&'r PartitionReport> for PartitionJson<'r> {
-    fn from(report: &'r PartitionReport) -> Self {
-        let (result, difference, reason) = match &report.outcome {
-            Outcome::Equal => ("equal", None, None),
-            Outcome::Different(difference) => ("different", Some(difference.into()), None),
-            Outcome::Unreadable { reason } => ("unreadable", None, Some(reason.as_str())),
-            Outcome::Uncertain { reason } => ("uncertain", None, Some(reason.as_str())),
-        };
-        Self {
-            topic: &report.topic,
-            partition: report.partition,
-            result,
-            source: report.source.map(RangeJson::from),
-            destination: report.destination.map(RangeJson::from),
-            compared: report.compared.map(RangeJson::from),
-            records: report.records,
-            filled_offsets: report.filled_offsets,
-            bytes: report.bytes,
-            lag_offsets: report.lag_offsets,
-            difference,
-            reason,
-            notes: &report.notes,
-        }
+fn partition(report: &PartitionReport) -> PartitionJson<'_> {
+    let (result, difference, reason) = match &report.outcome {
+        Outcome::Equal => ("equal", None, None),
+        Outcome::Different(found) => ("different", Some(difference(found)), None),
+        Outcome::Unreadable { reason } => ("unreadable", None, Some(reason.as_str())),
+        Outcome::Uncertain { reason } => ("uncertain", None, Some(reason.as_str())),
+    };
+    PartitionJson {
+        topic: &report.topic,
+        partition: report.partition,
+        result,
+        source: report.source.map(range),
+        destination: report.destination.map(range),
+        compared: report.compared.map(range),
+        records: report.records,
+        filled_offsets: report.filled_offsets,
+        bytes: report.bytes,
+        lag_offsets: report.lag_offsets,
+        difference,
+        reason,
+        notes: &report.notes,
     }
 }
 
-impl From<LogRange> for RangeJson {
-    fn from(range: LogRange) -> Self {
-        Self {
-            start: range.start,
-            end: range.end,
-        }
+fn range(range: LogRange) -> RangeJson {
+    RangeJson {
+        start: range.start,
+        end: range.end,
     }
 }
 
-impl<'r> From<&'r Difference> for DifferenceJson<'r> {
-    fn from(difference: &'r Difference) -> Self {
-        Self {
-            offset: difference.offset,
-            reason: &difference.reason,
-            source: difference.source.as_deref(),
-            destination: difference.destination.as_deref(),
-            destination_producer_id: difference.destination_producer_id.map(|id| id.0),
-        }
+fn difference(difference: &Difference) -> DifferenceJson<'_> {
+    DifferenceJson {
+        offset: difference.offset,
+        reason: &difference.reason,
+        source: difference.source.as_deref(),
+        destination: difference.destination.as_deref(),
+        destination_producer_id: difference.destination_producer_id.map(|id| id.0),
     }
 }
