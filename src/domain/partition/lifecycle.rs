@@ -578,3 +578,196 @@ impl<T> Lifecycle<T> {
         self.state = state;
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+    use crate::domain::append::{AppendConfig, AppendMachine};
+    use crate::domain::partition::Recorded;
+    use crate::domain::partition::retry::RetryPolicy;
+    use crate::domain::state_topic::values::PartitionValue;
+    use crate::domain::topics::desired::TopicEntry;
+    use crate::domain::types::{ProducerId, TopicId, TopicPartition};
+
+    /// Handles an event at second 10 in `state`. Returns the shown state and the effects.
+    fn on(
+        state: State<Duration>,
+        recorded_state: PartitionState,
+        event: Event<Duration>,
+    ) -> (PartitionState, Effects<Duration>) {
+        let mut recorded = Recorded::default();
+        recorded.read(PartitionValue {
+            state: recorded_state,
+            ..PartitionValue::default()
+        });
+        let topic = TopicEntry {
+            partitions: 1,
+            source_topic_id: TopicId([1; 16]),
+            destination_topic_id: TopicId([2; 16]),
+            gate: TopicGate::Unheld,
+            shared: Vec::new(),
+            refused: None,
+            failed_at: Vec::new(),
+        };
+        let second = Duration::from_secs(1);
+        let now = Now {
+            time: second * 10,
+            mirror: "m",
+            name: &TopicPartition::new("t", 0),
+            retry: &RetryPolicy {
+                initial: second,
+                max: second,
+                max_attempts: 3,
+            },
+            on_divergence: OnDivergence::Fail,
+            recorded: &recorded,
+            machine: &AppendMachine::new(AppendConfig::new(ProducerId(7))),
+            topic: Some(&topic),
+            destination_topic_id: topic.destination_topic_id,
+            is_failure_outdated: false,
+            may_start: true,
+        };
+        let mut lifecycle = Lifecycle::new(0.5);
+        lifecycle.set_state(state);
+        let effects = lifecycle.on(event, &now);
+        (lifecycle.state().state(recorded_state), effects)
+    }
+
+    fn copying() -> State<Duration> {
+        State::aligning().copying()
+    }
+
+    fn retried_at(seconds: u64) -> State<Duration> {
+        State::Failed(Failure {
+            reason: "broken".to_owned(),
+            way_out: Recovery::Retry(Duration::from_secs(seconds)),
+            written: true,
+        })
+    }
+
+    fn error(cause: Cause) -> Event<Duration> {
+        Event::Error {
+            kind: "refused",
+            reason: "broken".to_owned(),
+            cause,
+        }
+    }
+
+    #[test]
+    fn events_lead_to_states_and_effects() {
+        use Effect::{Advance, Release, Restart, StandStill};
+        use PartitionState::{Failed, LogTruncation, Mirroring, Paused, Pausing, Unknown};
+        let (leaving, pausing) = (
+            || copying().draining(After::Leave),
+            || copying().draining(After::Pause),
+        );
+        let assigned = Event::Assigned { is_replaced: false };
+        // The state, the recorded state and the event; then the shown state and the effects.
+        for (state, recorded, event, shown, effects) in [
+            (
+                State::Unknown,
+                Unknown,
+                Event::Reconcile,
+                Unknown,
+                vec![write(LogTruncation)],
+            ),
+            (
+                State::Unknown,
+                Mirroring,
+                Event::Reconcile,
+                LogTruncation,
+                vec![Restart],
+            ),
+            (
+                copying(),
+                Pausing,
+                Event::Reconcile,
+                Pausing,
+                vec![StandStill, Advance],
+            ),
+            (
+                pausing(),
+                Pausing,
+                Event::Drained,
+                Pausing,
+                vec![write(Paused)],
+            ),
+            (
+                copying(),
+                Mirroring,
+                Event::Revoked,
+                Mirroring,
+                vec![StandStill, Advance],
+            ),
+            (leaving(), Pausing, Event::Reconcile, Pausing, vec![]),
+            (
+                leaving(),
+                Mirroring,
+                error(Cause::Permanent),
+                Mirroring,
+                vec![Advance],
+            ),
+            (
+                leaving(),
+                Mirroring,
+                Event::Drained,
+                Mirroring,
+                vec![Release],
+            ),
+            (leaving(), Mirroring, assigned, Unknown, vec![Effect::Copy]),
+            (
+                retried_at(10),
+                Failed,
+                Event::RetryDue,
+                LogTruncation,
+                vec![Restart],
+            ),
+            (retried_at(11), Failed, Event::RetryDue, Failed, vec![]),
+            (copying(), Mirroring, Event::RetryDue, Mirroring, vec![]),
+            (
+                copying(),
+                Mirroring,
+                Event::GiveUp(Shortfall::SourceGone),
+                Mirroring,
+                vec![],
+            ),
+        ] {
+            let case = format!("{state:?} {event:?}");
+            assert_eq!(on(state, recorded, event), (shown, effects), "{case}");
+        }
+    }
+
+    #[test]
+    fn a_partition_stands_still_before_its_failure_is_written() {
+        // The cause, the written number of attempts, and the second of the retry.
+        for (cause, attempts, retry_at) in [
+            (Cause::Passing, Some(1), Some(11)),
+            (Cause::Permanent, Some(-1), None),
+            (Cause::Diverged { offset: 5 }, Some(-1), None),
+            (
+                Cause::Topic {
+                    is_permanent: false,
+                },
+                None,
+                None,
+            ),
+        ] {
+            let (shown, effects) = on(copying(), PartitionState::Mirroring, error(cause));
+            assert_eq!(
+                (shown, &effects[0]),
+                (PartitionState::Failed, &Effect::EndWork)
+            );
+            let written = effects.iter().find_map(|effect| match effect {
+                Effect::Write(write) => write.retry_attempt,
+                _ => None,
+            });
+            let retry = effects.iter().find_map(|effect| match effect {
+                Effect::RetryAt(at) => Some(at.as_secs()),
+                _ => None,
+            });
+            assert_eq!((written, retry), (attempts, retry_at), "{cause:?}");
+        }
+    }
+}
