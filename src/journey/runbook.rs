@@ -349,6 +349,7 @@ impl<'w> Operator<'w> {
         if failover == Failover::Unplanned {
             self.lose_sources(&chain).await;
             self.stop(last, false).await;
+            self.give_up_unsaved(chain[0], last);
         } else {
             for mirror in &chain {
                 self.stop(mirror, is_exact).await;
@@ -376,6 +377,22 @@ impl<'w> Operator<'w> {
             }
         }
         sleep(millis_below(3_000)).await;
+    }
+
+    /// With `rescue = false`, the way back removes all records that the end of the chain lacks. The stop of the last mirror has
+    /// reported an unknown loss, and that includes the records that never reached the middle of the chain.
+    fn give_up_unsaved(&self, first: &Mirror, last: &Mirror) {
+        if last.borrow().settings().rescue {
+            return;
+        }
+        let mut applications = self.world.applications.borrow_mut();
+        let ends = Pair {
+            source: first.borrow().source.clone(),
+            copy: last.borrow().destination.clone(),
+            applications: &applications,
+        };
+        let lost = ends.missing();
+        applications.expire(lost);
     }
 
     /// The mirror whose processes run beside the brokers of a cluster.

@@ -36,9 +36,6 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 /// The time limit for counting the records of all partitions.
 const COUNTING: Duration = Duration::from_secs(10);
 
-/// The part of this time for comparing partitions that are MIRRORING. Their owners notice a changed source by themselves.
-const COMPARING: Duration = Duration::from_secs(3);
-
 /// Longer tails are not read: their records are counted by their offsets.
 const COUNTED_OFFSETS: i64 = 100_000;
 
@@ -173,9 +170,8 @@ impl Forecaster {
         let counted = stream::iter(behind).map(async |one| (self.loss(&one, until).await, one));
         let mut counted: Vec<_> = counted.buffer_unordered(READ_AT_ONCE).collect().await;
         counted.sort_by_key(|(_, one)| one.state == PartitionState::Mirroring);
-        let trusted_after = until.min(Instant::now() + COMPARING);
         let compared = stream::iter(counted).map(async |(mut loss, one)| {
-            let unmatched = self.unmatched(&one, destination, until, trusted_after);
+            let unmatched = self.unmatched(&one, destination, until);
             loss.records = [loss.records, unmatched.await].into_iter().sum();
             (one.partition, loss)
         });
@@ -248,16 +244,8 @@ impl Forecaster {
     }
 
     /// The records of the source below the end of the copy that the copy does not have.
-    async fn unmatched(
-        &self,
-        behind: &Behind,
-        destination: &Metadata,
-        until: Instant,
-        trusted_after: Instant,
-    ) -> Count {
-        let is_mirroring = behind.state == PartitionState::Mirroring;
-        let is_trusted = is_mirroring && Instant::now() >= trusted_after;
-        let Some(copy) = behind.copy.as_ref().filter(|_| !is_trusted) else {
+    async fn unmatched(&self, behind: &Behind, destination: &Metadata, until: Instant) -> Count {
+        let Some(copy) = &behind.copy else {
             return Count::exactly(0);
         };
         let context = &self.lister.context;
@@ -275,6 +263,10 @@ impl Forecaster {
             },
             end_offset: behind.range.start,
         };
+        // MIRRORING proves nothing: the owner may be dead, or may not have noticed a changed source yet.
+        if Instant::now() >= until {
+            return overlap.unknown();
+        }
         let is_failed = behind.state == PartitionState::Failed;
         match timeout_at(until, overlap.unmatched(is_failed)).await {
             Ok(Ok(count)) => count,

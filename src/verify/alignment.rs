@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use self::AlignError::Unreadable;
 use super::compared::{Compared, may_be_compaction};
+use super::uncompared::is_replaced;
 use super::{BothTopics, VerifyOptions, read_ends};
 use crate::domain::append::is_of_truemirror;
 use crate::domain::error_chain::chain;
@@ -235,7 +236,7 @@ impl Request {
             }
             false => None,
         };
-        let judged = self.shared.without_removed(ends);
+        let judged = self.without_removed(ends).await?;
         let from = match first_look(&judged, ahead_by.unwrap_or(ProducerId::NONE)) {
             InitialCheck::Empty => return Ok(agreed),
             InitialCheck::Stop(failure) => return Err(AlignError::Differs(failure)),
@@ -292,18 +293,40 @@ impl Request {
                 source_start,
             }));
         }
-        let both = BothTopics {
-            source: &self.source,
-            destination: &self.destination,
-            source_id: self.source_topic_id,
-            destination_id: self.destination_topic_id,
-        };
+        let both = self.both();
         let found = both.not_copied_from(&self.partition, self.shared, self.verify_options());
         let found = Box::pin(found).await?;
         Ok(found.map(|offset| AlignFailure::NotCopied {
             offset,
             source_start,
         }))
+    }
+
+    /// The ends without the first records of the source, if the destination had these records and its retention has removed them.
+    async fn without_removed(&self, ends: Ends) -> Result<Ends, AlignError> {
+        let judged = self.shared.without_removed(ends);
+        if judged == ends {
+            return Ok(ends);
+        }
+        let sides = self.both().sides(&self.partition, self.verify_options());
+        let end = ends
+            .destination_log_start_offset
+            .min(ends.source_log_end_offset);
+        let removed = ends.source_log_start_offset..end;
+        match Box::pin(is_replaced(&sides, self.shared, removed)).await {
+            Ok(true) => Ok(ends),
+            Ok(false) => Ok(judged),
+            Err(unread) => Err(unread.error.into()),
+        }
+    }
+
+    fn both(&self) -> BothTopics<'_> {
+        BothTopics {
+            source: &self.source,
+            destination: &self.destination,
+            source_id: self.source_topic_id,
+            destination_id: self.destination_topic_id,
+        }
     }
 
     /// True if this round has compared the destination's log before.
@@ -329,10 +352,13 @@ impl Request {
     }
 
     async fn compare_from(&self, from: i64, compacted: bool) -> Result<Compared, AlignError> {
-        match self.compare_tail(from, compacted).await? {
-            Some(compared) => Ok(compared),
-            None => self.compare_all(from, compacted).await,
-        }
+        let mut compared = match self.compare_tail(from, compacted).await? {
+            Some(compared) => compared,
+            None => self.compare_all(from, compacted).await?,
+        };
+        // Once adopted, such a record would count as copied, and no rescue would save it.
+        ensure(compared.contradicted.take().filter(|_| !self.is_adopted()))?;
+        Ok(compared)
     }
 
     /// True if the destination begins with the filler of a prefix.
@@ -465,7 +491,9 @@ impl Request {
         theirs.for_each(|batch| compared.take_destination(batch));
         // All batches were copied or compared before, so compaction removed the records that one side lacks.
         ensure(compared.finish())?;
-        Ok(Some(compared))
+        // That does not hold for a new round: another mirror can have replaced the end of the source's log since the stop.
+        let is_doubtful = !self.is_adopted() && compared.comparer.lacks(Side::Destination);
+        Ok((!is_doubtful).then_some(compared))
     }
 
     /// Compares all records. Batches of other producers can be adopted if they have the source's records.

@@ -8,6 +8,7 @@ use crate::domain::types::{LeaderEpoch, ProducerId};
 use crate::kafka::comparer::Comparer;
 use crate::kafka::reader::VisibleBatch;
 use crate::kafka::record_format::describe;
+use crate::wire::batch::HEADER_BYTES;
 use crate::wire::records::Record;
 
 /// True if only one side has the record.
@@ -33,6 +34,9 @@ pub(super) struct Compared {
     of_stop: VecDeque<i64>,
     /// Both logs have an equal record.
     pub(super) is_proved: bool,
+    /// The first record of the destination, behind the last equal record, at whose offset the source has a control record or an aborted
+    /// record. Compaction does not explain it, unless truemirror has filled the offset at the source.
+    pub(super) contradicted: Option<AlignFailure>,
     /// The next offset of the destination to compare.
     pub(super) destination_end: i64,
     /// Next offset after the source's last batch.
@@ -47,6 +51,7 @@ impl Compared {
             shared,
             of_stop: VecDeque::new(),
             is_proved: false,
+            contradicted: None,
             destination: VecDeque::new(),
             filled: stops.then(VecDeque::new),
             left_out: Vec::new(),
@@ -83,6 +88,7 @@ impl Compared {
         if self.shared.from_destination {
             self.note_stop(&batch);
         }
+        self.note_contradiction(&batch);
         if batch.aborts.is_some() {
             self.left_out.retain(|one| one.producer_id != producer_id);
         }
@@ -104,6 +110,24 @@ impl Compared {
         };
         let shown: Vec<_> = batch.records.into_iter().filter(is_shown).collect();
         shown.iter().find_map(|record| self.take_record(record))
+    }
+
+    fn note_contradiction(&mut self, source: &VisibleBatch) {
+        // The cleaner can leave a batch of a committed transaction without records.
+        let is_hidden =
+            source.transactional && source.records.is_empty() && source.size_bytes > HEADER_BYTES;
+        if !is_hidden || self.contradicted.is_some() {
+            return;
+        }
+        let offsets = source.base_offset.max(self.shared.below)..source.end_offset;
+        let mut theirs = self.destination.iter();
+        let found = theirs.find(|(record, _)| offsets.contains(&record.offset));
+        self.contradicted = found.map(|(record, producer_id)| AlignFailure::Differs {
+            offset: record.offset,
+            source_has: NO_RECORD.to_owned(),
+            destination_has: describe(record),
+            producer_id: *producer_id,
+        });
     }
 
     fn note_stop(&mut self, batch: &VisibleBatch) {
@@ -159,7 +183,9 @@ impl Compared {
         // No log had a record at the offset of its stop, so compaction does not explain its absence.
         if self.of_stop.front() != Some(&offset) && self.comparer.compare(source, theirs).is_none()
         {
-            self.is_proved |= source.is_some() && theirs.is_some();
+            if source.is_some() && theirs.is_some() {
+                (self.is_proved, self.contradicted) = (true, None);
+            }
             return None;
         }
         let message =

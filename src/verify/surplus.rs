@@ -8,7 +8,7 @@ use super::cleaned::{Beginning, lower};
 use super::pass::Unread;
 use super::report::LogRange;
 use super::sides::{Sides, ends_of};
-use super::uncompared::Uncompared;
+use super::uncompared::{Uncompared, is_replaced};
 use super::{Progress, VerifyOptions, add_compacted};
 use crate::domain::error_chain::chain;
 use crate::domain::records::align::{COMPARED_OFFSETS, Shared};
@@ -147,7 +147,12 @@ async fn search(logs: &Uncompared<'_>) -> Result<Surplus, NoSurplus> {
     let committed = running.is_none_or(|round| first < round.written_from);
     let shared_records = sides.reader(Side::Destination, window, committed);
     let start = proof_start(shared_records, below).await;
-    let start = start.map_err(Unread::destination)?;
+    let mut start = start.map_err(Unread::destination)?;
+    if !shared.from_destination {
+        // A source that has lost the marker of a copied transaction aborts it. The copy does not show that the records were transactional.
+        let theirs = proof_start(sides.reader(Side::Source, window, true), below).await;
+        start = start.min(theirs.map_err(Unread::source)?);
+    }
     let mut found = fork(sides, range(start, end), below, committed, compacted).await?;
     if found.offset < below.min(end) || !found.is_proved && !compacted && start > first {
         // A side has lost records since, so the logs can differ earlier.
@@ -165,7 +170,13 @@ async fn search(logs: &Uncompared<'_>) -> Result<Surplus, NoSurplus> {
         own_from: from,
         ..counted(sides, whole, transactions_start(sides, whole, from).await?).await?
     };
-    if destination.log_start > source.log_start.max(shared.removable_below()) {
+    let removed = source.log_start..destination.log_start.min(source.high_watermark);
+    // Logs that part before their first equal record may also have differed at the offsets that the destination has removed.
+    let is_unrelated = !shared.from_destination && !found.is_proved && surplus.from < surplus.end;
+    if destination.log_start > source.log_start.max(shared.removable_below())
+        || (is_unrelated && !removed.is_empty())
+        || is_replaced(sides, shared, removed).await?
+    {
         // The source has records that the destination never had, or has lost. Only an empty log can take them.
         return Ok(Surplus {
             own_from: surplus.own_from,
@@ -288,6 +299,8 @@ async fn fork(
     let log = |side, committed| Cursor::new(Some(sides.reader(side, range, committed).sparing()));
     let mut source = log(Side::Source, true);
     let mut destination = log(Side::Destination, committed);
+    // Is read only if the source lacks a record. An aborted record was not removed by the cleaner.
+    let mut with_aborted = log(Side::Source, false);
     let (mut fork, mut is_proved) = (None, false);
     let last = loop {
         let theirs = source.offset().await.map_err(Unread::source)?;
@@ -297,6 +310,12 @@ async fn fork(
         };
         let theirs = source.at(offset).await.map_err(Unread::source)?;
         let ours = destination.at(offset).await.map_err(Unread::destination)?;
+        if compacted && theirs.is_none() {
+            let aborted = with_aborted.at(offset).await.map_err(Unread::source)?;
+            if aborted.is_some() {
+                break offset;
+            }
+        }
         match theirs.zip(ours) {
             Some((theirs, ours)) if same(&theirs, &ours) => {
                 common_end = common_end.max(destination.batch_end().unwrap_or(offset));

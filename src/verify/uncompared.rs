@@ -3,6 +3,8 @@
 //! The history says up to which offset they were copied. The log that was read then may have lost its tail since, and may have other records
 //! at the same offsets now. Those records have a later leader epoch.
 
+use std::ops::Range;
+
 use super::ends::Ends;
 use super::pass::Unread;
 use super::report::LogRange;
@@ -12,6 +14,26 @@ use crate::domain::records::align::Shared;
 use crate::domain::types::LeaderEpoch;
 use crate::kafka::cluster::Side;
 use crate::wire::empties::is_empty;
+
+/// True if the source has got other records at these offsets since a stopped round copied them. The destination has `removed` the offsets.
+pub(super) async fn is_replaced(
+    sides: &Sides,
+    shared: Shared,
+    removed: Range<i64>,
+) -> Result<bool, Unread> {
+    let stopped = shared.fact.filter(|_| shared.stopped_end().is_some());
+    let epoch = stopped.map_or(LeaderEpoch::NONE, |fact| fact.history.source_epoch);
+    if removed.is_empty() || epoch == LeaderEpoch::NONE {
+        return Ok(false);
+    }
+    let last = LogRange {
+        start: removed.end.saturating_sub(1),
+        end: removed.end,
+    };
+    let mut reader = sides.reader(Side::Source, last, false).sparing();
+    let batch = reader.next().await.map_err(Unread::source)?;
+    Ok(batch.is_some_and(|batch| batch.leader_epoch > epoch))
+}
 
 /// Both logs, and their history.
 #[derive(Debug)]

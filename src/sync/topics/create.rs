@@ -6,8 +6,9 @@ use std::sync::Arc;
 use tracing::info;
 
 use super::context::Context;
-use super::describe::{at_source, count, source_configs, wait_for_leaders};
+use super::describe::{at_destination, at_source, count, source_configs, wait_for_leaders};
 use super::events::Ready;
+use super::failed_over::are_all_stopped;
 use super::own_configs;
 use super::step_error::{StepError, refused};
 use crate::domain::state_topic::values::TopicValue;
@@ -87,6 +88,13 @@ pub(super) async fn create(
     }
     let known = context.read_record(topic).await?;
     let is_new = known.is_none();
+    // The listing can be older than a topic that clients have created since the failover. The next round leaves this topic to them.
+    let is_failed_over = is_new && are_all_stopped(&context.records());
+    let created_by_clients =
+        || StepError::Waiting("the destination has got the topic since the last listing".into());
+    if is_failed_over && at_destination(context, topic).await?.is_some() {
+        return Err(created_by_clients());
+    }
     let mut kept = own_configs::recorded(context, &known.unwrap_or_default().restored_configs);
     own_configs::fit(context, &connection, &new, &mut kept).await;
     let mut restored = restored_configs(&source, &held, &exclude, &|key| kept.get(key).cloned());
@@ -123,6 +131,7 @@ pub(super) async fn create(
     if is_new && matches!(error, None | Some(StepError::Refused(_))) {
         context.remove_record(topic).await?;
     }
+    let error = error.or_else(|| is_failed_over.then(created_by_clients));
     error.map_or(Ok(()), Err)
 }
 

@@ -1,7 +1,7 @@
 //! Keeps a mirror away from the topics and partitions that clients create at the destination after a failover. The old source can return
 //! with topics of the same names. Must not send a request to a cluster.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use tracing::warn;
@@ -10,6 +10,12 @@ use super::context::Context;
 use super::events::{Effect, Effects, Event};
 use crate::domain::state_topic::state::DesiredState;
 use crate::domain::state_topic::values::TopicValue;
+
+/// True if the mirror has topics, and all of them are stopped.
+pub(super) fn are_all_stopped(topics: &BTreeMap<Arc<str>, TopicValue>) -> bool {
+    let is_stopped = |topic: &TopicValue| topic.desired == DesiredState::Stopped;
+    !topics.is_empty() && topics.values().all(is_stopped)
+}
 
 /// The stopped topics of a mirror.
 #[derive(Debug, Default)]
@@ -24,8 +30,7 @@ impl FailedOver {
     /// Finds the topics whose stop is complete. True if they have changed.
     pub(super) fn update(&mut self, context: &Context) -> bool {
         let mut topics = context.records();
-        let is_stopped = |topic: &TopicValue| topic.desired == DesiredState::Stopped;
-        self.all_stopped = !topics.is_empty() && topics.values().all(is_stopped);
+        self.all_stopped = are_all_stopped(&topics);
         topics.retain(|_, topic| !topic.is_unfinished());
         let before = std::mem::replace(&mut self.released, topics.into_keys().collect());
         before != self.released
