@@ -20,7 +20,9 @@ use crate::domain::access::acls::AclRule;
 use crate::domain::error_chain::chain;
 use crate::domain::state_topic::values::TopicValue;
 use crate::domain::status::JobName;
-use crate::domain::topics::read_only::{AclAction, ReadOnlyChanges, ReadOnlyPolicy, rule, wish};
+use crate::domain::topics::read_only::{
+    AclAction, ReadOnlyChanges, ReadOnlyPolicy, acl_action, rule,
+};
 use crate::domain::types::BrokerId;
 use crate::kafka::acls::{ACLS_AT_ONCE, create_acls, delete_acls, describe_acls_like};
 use crate::kafka::admin::Refusal;
@@ -320,16 +322,16 @@ impl Job {
         let desired = |denies| {
             topics
                 .iter()
-                .map(move |(topic, value, is_held)| (topic, wish(denies, value, *is_held)))
+                .map(move |(topic, value, is_held)| (topic, acl_action(denies, value, *is_held)))
         };
-        if desired(denies).all(|(_, wish)| wish == AclAction::Nothing) {
+        if desired(denies).all(|(_, step)| step == AclAction::Nothing) {
             self.checks.open.clear();
             self.checks.next = now + interval;
             self.context.jobs.rest(JobName::ReadOnly);
             return None;
         }
         let open =
-            desired(denies).filter(|(_, wish)| matches!(wish, AclAction::Deny | AclAction::Lift));
+            desired(denies).filter(|(_, step)| matches!(step, AclAction::Deny | AclAction::Lift));
         let open = open.map(|(topic, _)| Arc::clone(topic)).collect();
         if !self.checks.is_due(open, now, interval) {
             return None;

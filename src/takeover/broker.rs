@@ -240,7 +240,7 @@ impl HeartbeatTask {
                     debug!(broker = self.id.0, code = %response.error_code, "heartbeat refused");
                 }
                 Err(error) => {
-                    debug!(broker = self.id.0, trouble = %error, "heartbeat not answered")
+                    debug!(broker = self.id.0, %error, "heartbeat not answered")
                 }
             }
             tokio::select! {

@@ -166,10 +166,10 @@ impl Group<'_> {
                 Ok(Progress::Cut) => outcome = Some(Ok(())),
                 Ok(Progress::Continue) => {}
                 Err(error) if outcome.is_none() => {
-                    warn!(trouble = %error, "takeover given up: truemirror gives the partitions back");
+                    warn!(%error, "takeover given up: truemirror gives the partitions back");
                     outcome = Some(Err(error));
                 }
-                Err(error) => debug!(trouble = %error, "the partitions cannot be given back yet"),
+                Err(error) => debug!(%error, "the partitions cannot be given back yet"),
             }
             sleep(POLL_INTERVAL).await;
         }

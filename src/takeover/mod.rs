@@ -303,11 +303,11 @@ impl Takeover {
         if !broker.cordons
             && let Err(error) = self.evict().await
         {
-            warn!(trouble = %error, "truemirror does not know whether brokers have placed partitions on it");
+            warn!(%error, "truemirror does not know whether brokers have placed partitions on it");
         }
         let left = self.replicas().unregister(self.id()).await;
         if let Err(error) = left {
-            warn!(broker = self.id().0, trouble = %error, "truemirror stays registered as a fenced broker");
+            warn!(broker = self.id().0, %error, "truemirror stays registered as a fenced broker");
         }
         outcome.map_err(|error| admission.last_error().unwrap_or(error))
     }

@@ -11,7 +11,7 @@ use crate::cli::tools::Tools;
 use crate::domain::access::acls::AclRule;
 use crate::domain::state_topic::values::TopicValue;
 use crate::domain::topics::read_only::{
-    AclAction, ReadOnlyPolicy, probe_group, rule, topic_of, wish,
+    AclAction, ReadOnlyPolicy, acl_action, probe_group, rule, topic_of,
 };
 use crate::kafka::acls::no_super_user;
 
@@ -40,7 +40,9 @@ pub(super) async fn rows(pair: &Pair<'_>, topics: &MirrorTopics) -> Vec<Row> {
     let (mirror, tools) = (pair.mirror.name.as_str(), &pair.destination.tools);
     let mut rows: Vec<Row> = ours
         .iter()
-        .map(|(name, topic)| row_of_ours(mirror, name, wish(denies, topic, true), &there, tools))
+        .map(|(name, topic)| {
+            row_of_ours(mirror, name, acl_action(denies, topic, true), &there, tools)
+        })
         .collect();
     let mirrored = topics
         .iter()
@@ -78,13 +80,13 @@ async fn proof_of_no_super_user(pair: &Pair<'_>) -> Result<Option<String>, Surve
 fn row_of_ours(
     mirror: &str,
     topic: &Arc<str>,
-    wish: AclAction,
+    step: AclAction,
     there: &BTreeSet<AclRule>,
     tools: &Tools,
 ) -> Row {
     let rule = rule(topic);
     let is_there = there.contains(&rule);
-    let (action, message) = match wish {
+    let (action, message) = match step {
         AclAction::Keep | AclAction::Deny if is_there => (
             Action::Leave,
             "created by truemirror, which removes it when you stop the topic",
@@ -160,14 +162,14 @@ mod tests {
     fn a_rule_of_ours_stays_or_goes_and_can_be_removed_by_hand() {
         let topic: Arc<str> = "t".into();
         let there = BTreeSet::from([rule(&topic)]);
-        for (wish, there, action) in [
+        for (step, there, action) in [
             (AclAction::Keep, &there, Action::Leave),
             (AclAction::Keep, &BTreeSet::new(), Action::Create),
             (AclAction::Lift, &there, Action::Remove),
             (AclAction::Nothing, &there, Action::Remove),
         ] {
-            let row = row_of_ours("m", &topic, wish, there, &tools());
-            assert_eq!(row.action, action, "{wish:?}");
+            let row = row_of_ours("m", &topic, step, there, &tools());
+            assert_eq!(row.action, action, "{step:?}");
             assert!(row.remark.ends_with(COMMAND), "{}", row.remark);
         }
     }

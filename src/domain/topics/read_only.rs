@@ -87,7 +87,7 @@ pub enum AclAction {
 
 /// The next step for the ACL of a topic. `denies` is true if the mirror denies Write. `is_held` is true if the topic belongs to the mirror: of
 /// two mirrors that want a topic, only one gets it.
-pub fn wish(denies: bool, topic: &TopicValue, is_held: bool) -> AclAction {
+pub fn acl_action(denies: bool, topic: &TopicValue, is_held: bool) -> AclAction {
     match (topic.desired, topic.write_denied, denies) {
         (DesiredState::Stopped, _, _) => AclAction::Nothing,
         (_, true, true) => AclAction::Keep,
@@ -108,14 +108,14 @@ pub struct ReadOnlyChanges {
 }
 
 impl ReadOnlyChanges {
-    /// The changes for these wishes, if the destination has the ACLs `there`. Existing ACLs of other programs stay theirs.
+    /// The changes for these steps, if the destination has the ACLs `there`. Existing ACLs of other programs stay theirs.
     pub fn between<'t>(
-        wishes: impl Iterator<Item = (&'t Arc<str>, AclAction)>,
+        steps: impl Iterator<Item = (&'t Arc<str>, AclAction)>,
         there: &BTreeSet<AclRule>,
     ) -> Self {
         let mut changes = Self::default();
-        for (topic, wish) in wishes {
-            match wish {
+        for (topic, step) in steps {
+            match step {
                 AclAction::Deny | AclAction::Keep if !there.contains(&rule(topic)) => {
                     changes.deny.push(Arc::clone(topic));
                 }
@@ -149,6 +149,9 @@ pub fn denied_of_cluster(allowed: i32) -> Vec<Operation> {
 }
 
 renamed!(Wish = AclAction);
+
+// The released name.
+pub use self::acl_action as wish;
 
 #[cfg(test)]
 mod tests {
@@ -220,27 +223,37 @@ mod tests {
             (Stopped, true, AclAction::Nothing, AclAction::Nothing),
         ] {
             let topic = topic(desired, ours);
-            assert_eq!(wish(true, &topic, true), with, "{desired:?} {ours}");
-            assert_eq!(wish(false, &topic, true), without, "{desired:?} {ours}");
+            assert_eq!(acl_action(true, &topic, true), with, "{desired:?} {ours}");
+            assert_eq!(
+                acl_action(false, &topic, true),
+                without,
+                "{desired:?} {ours}"
+            );
         }
         // Two mirrors may want it, or nothing has been held yet.
         assert_eq!(
-            wish(true, &topic(Mirroring, false), false),
+            acl_action(true, &topic(Mirroring, false), false),
             AclAction::Nothing
         );
-        assert_eq!(wish(true, &topic(Mirroring, true), false), AclAction::Keep);
+        assert_eq!(
+            acl_action(true, &topic(Mirroring, true), false),
+            AclAction::Keep
+        );
         for desired in [Mirroring, Paused] {
             let unheld = TopicValue {
                 restored_configs: Vec::new(),
                 ..topic(desired, false)
             };
-            assert_eq!(wish(true, &unheld, true), AclAction::Nothing);
+            assert_eq!(acl_action(true, &unheld, true), AclAction::Nothing);
             let recreated = |ours| TopicValue {
                 recreating: Some(TopicId([1; 16])),
                 ..topic(desired, ours)
             };
-            assert_eq!(wish(true, &recreated(false), true), AclAction::Nothing);
-            assert_eq!(wish(true, &recreated(true), true), AclAction::Keep);
+            assert_eq!(
+                acl_action(true, &recreated(false), true),
+                AclAction::Nothing
+            );
+            assert_eq!(acl_action(true, &recreated(true), true), AclAction::Keep);
         }
     }
 
@@ -248,7 +261,7 @@ mod tests {
     fn an_existing_rule_is_foreign_and_a_deleted_rule_comes_back() {
         let [new, anothers, ours, gone, unwanted, other] =
             ["n", "a", "o", "g", "u", "x"].map(Arc::from);
-        let wishes = [
+        let steps = [
             (&new, AclAction::Deny),
             (&anothers, AclAction::Deny),
             (&ours, AclAction::Keep),
@@ -257,7 +270,7 @@ mod tests {
             (&other, AclAction::Nothing),
         ];
         let there = [&anothers, &ours, &unwanted, &other].map(rule);
-        let changes = ReadOnlyChanges::between(wishes.into_iter(), &there.into());
+        let changes = ReadOnlyChanges::between(steps.into_iter(), &there.into());
         assert_eq!(changes.deny, [new, gone]);
         assert_eq!(changes.lift, [unwanted]);
     }
