@@ -229,11 +229,9 @@ impl Request {
             unread: start >= end,
             left_out: Vec::new(),
         };
-        let ahead_by = match end > ends.source_log_end_offset {
-            true => {
-                self.writer_at(ends.source_log_end_offset.max(start))
-                    .await?
-            }
+        let first_ahead = ends.source_log_end_offset.max(start);
+        let ahead_by = match first_ahead < end {
+            true => self.writer_at(first_ahead).await?,
             false => None,
         };
         let judged = self.without_removed(ends).await?;
@@ -379,13 +377,17 @@ impl Request {
         writer.is_some_and(|writer| self.ours.contains(&writer))
     }
 
-    /// The producer of a batch. A damaged batch has none. If the broker does not respond in time, the comparison ends, because the producer
-    /// may still be truemirror.
+    /// The producer of a batch. A damaged batch has none. If the broker does not respond in time, or if the log has changed since its ends
+    /// were read, the comparison ends, because the producer may still be truemirror.
     async fn writer_at(&self, offset: i64) -> Result<Option<ProducerId>, AlignError> {
         let (topic_id, partition) = (self.destination_topic_id, &self.partition);
         match writer_at(&self.destination, partition, topic_id, offset).await {
             Ok(writer) => Ok(writer),
-            Err(error @ ReadError::Unavailable { .. }) => Err(error.into()),
+            Err(
+                error @ (ReadError::Unavailable { .. }
+                | ReadError::OutOfRange { .. }
+                | ReadError::NotYet { .. }),
+            ) => Err(error.into()),
             Err(_) => Ok(None),
         }
     }

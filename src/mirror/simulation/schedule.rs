@@ -17,7 +17,10 @@ const SCHEDULES: u64 = 2_000;
 
 async fn schedule(world: &mut World) {
     if world.chance(15) {
-        // The stop comes before the partition is MIRRORING, or right after it.
+        // The stop comes before the partition is MIRRORING, or right after it. It counts only replicated records.
+        world
+            .source
+            .change(|state| state.log.high_watermark = state.log.end());
         world.pause(900).await;
         world.exceptions.may_keep_prefix = world.recorded().state != PartitionState::Mirroring;
         world.give_up_the_rest();

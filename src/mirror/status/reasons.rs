@@ -98,7 +98,7 @@ fn waits_for(partition: &Partition, now: Instant, cx: &Context) -> Option<String
         .or_else(|| filling(partition, now))
         .or_else(|| match partition.shown_state() {
             PartitionState::Unknown => Some(
-                "waits for the state topic: truemirror is loading it or cannot read it".to_owned(),
+                "waits for the state topic at the destination: truemirror is loading it or cannot read it".to_owned(),
             ),
             PartitionState::Stopping if partition.is_only_denied() => Some(LIFTING.to_owned()),
             PartitionState::EpochFencing => Some(
