@@ -435,9 +435,15 @@ fn every_reason_is_one_that_the_program_gives() {
     // A text that goes on in the next line.
     let joined = Regex::new(r"\\\n\s*").unwrap().replace_all(&source, "");
     let said = without_numbers(&joined);
-    let kind = Regex::new(r#"\bfail\(\s*key,\s*"([a-z_]+)"|\bblock\(\s*"([a-z_]+)""#).unwrap();
+    let owners = ["src/mirror", "src/domain/partition"]
+        .iter()
+        .flat_map(|folder| files(folder, &[".rs"]));
+    let owners: String = owners.map(|name| read(&name)).collect();
+    // The label is the first argument of `fail` or `block`, or stands in front of its reason.
+    let kind =
+        Regex::new(r#"(?:\bfail\(|\bblock\()\s*"([a-z_]+)"|\("([a-z_]+)", reason,"#).unwrap();
     let kinds: BTreeSet<&str> = kind
-        .captures_iter(&source)
+        .captures_iter(&owners)
         .filter_map(|found| Some(found.get(1).or_else(|| found.get(2))?.as_str()))
         .collect();
     let rows = rows(&read("docs/failures.md"));
