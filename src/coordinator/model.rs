@@ -400,7 +400,8 @@ impl ReadModel {
     pub(crate) fn group_records(
         &self,
         of: &Arc<str>,
-        fits: impl Fn(&GroupKey) -> bool,
+        // No closure: it runs under the read lock, and a second read would deadlock with a waiting writer.
+        fits: fn(&GroupKey) -> bool,
     ) -> GroupRecords {
         let shards = self.read();
         let all = shards.iter().flat_map(|followed| {

@@ -289,7 +289,10 @@ impl Mirror {
                 _ => {}
             },
             Step::FailIfBlocked => partition.fail_if_blocked(cx, effects),
-            Step::Release => partitions.release(key, self.changes.membership.borrow().round, cx),
+            Step::Release => {
+                let round = self.changes.membership.borrow().round;
+                partitions.release(key, round, cx);
+            }
             Step::Fetch => {
                 if !self.fetchers.wake_for(partition) {
                     self.follow_source_leaders();

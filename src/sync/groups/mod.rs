@@ -162,10 +162,12 @@ impl Job {
         let MirrorContext { mirror, states, .. } = &self.context;
         let (mut changes, mut loaded) = (states.model().watch(), states.watch_loaded());
         loop {
-            let fits = |key: &GroupKey| {
-                matches!(key, GroupKey::Inherited { .. }) && states.coordinates(mirror)
-            };
-            let due = inherited::due(&self.context, &states.model().group_records(mirror, fits));
+            let is_inherited = |key: &GroupKey| matches!(key, GroupKey::Inherited { .. });
+            let mut records = states.model().group_records(mirror, is_inherited);
+            if !states.coordinates(mirror) {
+                records.clear();
+            }
+            let due = inherited::due(&self.context, &records);
             let is_new = |(topic, ends)| self.inherited.get(topic) != Some(ends);
             let has_new = due.iter().any(is_new);
             self.inherited = due;
