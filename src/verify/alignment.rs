@@ -430,7 +430,9 @@ impl Request {
                 "the partition has no leader at the {side}"
             )));
         };
-        let connection = cluster.broker(broker, Lane::Compare).await?;
+        let connection = cluster.broker(broker, Lane::Compare).await;
+        let connection = connection
+            .map_err(|error| Unreadable(format!("{side} broker {broker}: {}", chain(&error))))?;
         let parts = [(self.partition.clone(), epoch)];
         let (one, other) = futures::join!(
             list_offsets(

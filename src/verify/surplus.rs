@@ -10,11 +10,13 @@ use super::report::LogRange;
 use super::sides::{Sides, ends_of};
 use super::uncompared::{Uncompared, is_replaced};
 use super::{Progress, VerifyOptions, add_compacted};
+use crate::domain::append::is_of_truemirror;
 use crate::domain::error_chain::chain;
 use crate::domain::records::align::{COMPARED_OFFSETS, Shared};
 use crate::domain::types::{BrokerId, TopicId, TopicPartition};
 use crate::kafka::cluster::{Cluster, Side, Topics};
 use crate::kafka::cursor::Cursor;
+use crate::kafka::reader::VisibleBatch;
 use crate::kafka::record_format::same;
 use crate::kafka::tail::proof_start;
 
@@ -303,6 +305,13 @@ async fn counted(sides: &Sides, log: LogRange, from: i64) -> Result<Surplus, Unr
     Ok(surplus)
 }
 
+/// True if the source has an aborted record or a client's control record at `offset`. Then its cleaner has removed no record there. A
+/// filler of truemirror can stand for a cleaned record.
+fn never_had_record(batch: &VisibleBatch, offset: i64) -> bool {
+    let is_marker = batch.aborts.is_some() && !is_of_truemirror(batch.producer_id);
+    (batch.base_offset..batch.end_offset).contains(&offset) && (batch.is_aborted || is_marker)
+}
+
 /// The place at which two logs part.
 #[derive(Clone, Copy, Debug)]
 struct Fork {
@@ -323,8 +332,8 @@ async fn fork(
     let log = |side, committed| Cursor::new(Some(sides.reader(side, range, committed).sparing()));
     let mut source = log(Side::Source, true);
     let mut destination = log(Side::Destination, committed);
-    // Is read only if the source lacks a record. An aborted record was not removed by the cleaner.
-    let mut with_aborted = log(Side::Source, false);
+    // Is read only if the source lacks a record.
+    let (mut batches, mut batch) = (sides.reader(Side::Source, range, true).sparing(), None);
     let (mut fork, mut is_proved) = (None, false);
     let last = loop {
         let theirs = source.offset().await.map_err(Unread::source)?;
@@ -335,8 +344,17 @@ async fn fork(
         let theirs = source.at(offset).await.map_err(Unread::source)?;
         let ours = destination.at(offset).await.map_err(Unread::destination)?;
         if compacted && theirs.is_none() {
-            let aborted = with_aborted.at(offset).await.map_err(Unread::source)?;
-            if aborted.is_some() {
+            while batch
+                .as_ref()
+                .is_none_or(|batch: &VisibleBatch| batch.end_offset <= offset)
+                && let Some(next) = batches.next().await.map_err(Unread::source)?
+            {
+                batch = Some(next);
+            }
+            if batch
+                .as_ref()
+                .is_some_and(|batch| never_had_record(batch, offset))
+            {
                 break offset;
             }
         }
@@ -352,4 +370,37 @@ async fn fork(
     };
     let offset = fork.unwrap_or(last);
     Ok(Fork { offset, is_proved })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::domain::types::{LeaderEpoch, ProducerId};
+
+    #[test]
+    fn the_cleaner_leaves_no_marker_and_no_aborted_batch_in_place_of_a_record() {
+        let (client, truemirror) = (ProducerId(1), ProducerId(i64::MAX));
+        // The producer, the end of a transaction, whether the batch is aborted, the offset, and the verdict.
+        for (producer_id, aborts, is_aborted, offset, never) in [
+            (client, Some(true), false, 6, true),
+            (client, Some(false), false, 6, true),
+            (client, None, true, 6, true),
+            (client, Some(true), false, 5, false),
+            (client, None, false, 6, false),
+            (truemirror, Some(true), false, 6, false),
+        ] {
+            let batch = VisibleBatch {
+                base_offset: 6,
+                end_offset: 7,
+                producer_id,
+                leader_epoch: LeaderEpoch(1),
+                transactional: true,
+                aborts,
+                is_aborted,
+                size_bytes: 0,
+                records: Vec::new(),
+            };
+            assert_eq!(never_had_record(&batch, offset), never, "{batch:?}");
+        }
+    }
 }
