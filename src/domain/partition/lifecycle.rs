@@ -430,11 +430,13 @@ impl<T: TimePoint> Lifecycle<T> {
         let recorded = now.recorded.value();
         let reason = recorded.error_message.as_deref();
         if let State::Failed(failure) = &mut self.state {
-            // The retry is planned already. The mirror's coordinator may have extended the reason.
+            // The mirror's coordinator may have extended the reason.
             if let Some(reason) = reason.filter(|_| now.recorded.is_settled()) {
                 reason.clone_into(&mut failure.reason);
             }
-            return Vec::new();
+            // The timer of the retry may have fired while a pause was desired.
+            let missed = failure.retry_at().filter(|at| *at <= now.time);
+            return missed.map(Effect::RetryAt).into_iter().collect();
         }
         let unknown = "the partition failed under an earlier owner, which recorded no reason";
         let failure = Failure {
@@ -725,6 +727,14 @@ mod tests {
                 vec![Restart],
             ),
             (retried_at(11), Failed, Event::RetryDue, Failed, vec![]),
+            (retried_at(11), Failed, Event::Reconcile, Failed, vec![]),
+            (
+                retried_at(9),
+                Failed,
+                Event::Reconcile,
+                Failed,
+                vec![Effect::RetryAt(Duration::from_secs(9))],
+            ),
             (copying(), Mirroring, Event::RetryDue, Mirroring, vec![]),
             (
                 copying(),
