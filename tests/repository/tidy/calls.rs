@@ -91,6 +91,7 @@ fn blocks(files: &[File]) -> BTreeMap<(String, &str), Vec<Block<'_>>> {
 fn circles_of_calls(files: &[File]) -> Vec<String> {
     let method = Regex::new(r"(?m)^    (?:\S+ )*fn (\w+)").unwrap();
     let mut faults = Vec::new();
+    let on_self = Regex::new(r"\b(?:self\s*\.|Self::)(\w+)").unwrap();
     for ((name, _), blocks) in blocks(files) {
         if blocks.iter().all(|block| block.file.0 == blocks[0].file.0) {
             continue;
@@ -107,7 +108,6 @@ fn circles_of_calls(files: &[File]) -> Vec<String> {
             r"(\w+): &?(?:'\w+ )?(?:mut )?(?:Arc<)?(?:{name}|Self)\b[^:]"
         ))
         .unwrap();
-        let on_self = Regex::new(r"\b(?:self\s*\.|Self::)(\w+)").unwrap();
         let mut calls: BTreeMap<_, BTreeSet<_>> = BTreeMap::new();
         for block in &blocks {
             let (file, code) = block.file;
