@@ -263,6 +263,7 @@ impl Daemon {
         };
         let status = view.status(started_at_seconds, config);
         let service = service(views, &identity, &group, &states, Arc::clone(&status));
+        let service = service.in_group(&config.group.id);
         let options = ListenerOptions::new(&config.limits);
         let security = listener_security(&config.listener, metrics)?;
         let listening = server::serve_port(

@@ -202,6 +202,7 @@ impl Service for MirrorService {
             lookup_results: lookups,
             members: (self.members)(),
             answering: Some(Arc::clone(&self.sidecar)),
+            group_id: self.group_id.clone(),
             ..DescribeClusterMirrorsResponse::default()
         }
     }

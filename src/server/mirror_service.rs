@@ -53,6 +53,7 @@ pub struct MirrorService {
     pub(super) status: StatusSource,
     pub(super) members: MembersSource,
     pub(super) sidecar: Arc<str>,
+    pub(super) group_id: Option<Arc<str>>,
     pub(super) forecasts: Forecasts,
     pub(super) sources: Option<Arc<dyn Sources>>,
 }
@@ -82,6 +83,7 @@ impl MirrorService {
             members,
             sidecar,
             forecasts,
+            group_id: None,
             sources: None,
         }
     }
@@ -92,6 +94,12 @@ impl MirrorService {
             sources: Some(sources),
             ..self
         }
+    }
+
+    /// Lets a describe name the group of this process.
+    pub(crate) fn in_group(self, group_id: &str) -> Self {
+        let group_id = Some(group_id.into());
+        Self { group_id, ..self }
     }
 
     pub(super) fn configured(&self, mirror: &str) -> Option<ConfiguredMirror> {

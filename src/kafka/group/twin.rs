@@ -12,7 +12,7 @@ use crate::kafka::connect::Address;
 use crate::kafka::peer;
 use crate::wire::api::admin::text;
 use crate::wire::consumer_protocol::{ConsumerProtocolSubscription, MemberData, decode};
-use crate::wire::mirror_rpc::ListClusterMirrorsRequest;
+use crate::wire::mirror_rpc::DescribeClusterMirrorsRequest;
 
 /// The time limit for the response of the other process. After it, the other process loses its place.
 const TIMEOUT: Duration = Duration::from_secs(2);
@@ -39,9 +39,13 @@ impl GroupMember {
         let client_id = "truemirror-peer".into();
         let listener = peer::connect(&address, &self.options.peers, client_id, TIMEOUT, &tasks);
         let listener = listener.await.ok()?;
-        // Another program may listen there now.
-        let is_truemirror = listener.version_of::<ListClusterMirrorsRequest>().is_ok();
+        let request = DescribeClusterMirrorsRequest::default();
+        let response = listener.call(&request, TIMEOUT).await;
         listener.close();
-        is_truemirror.then_some(address)
+        // Another process may have the port now. Version 0.1 does not name its group.
+        let response = response.ok()?;
+        let is_twin = response.answering.as_ref() == Some(&us.sidecar_id)
+            && (response.group_id).is_none_or(|id| id == self.options.group_id);
+        is_twin.then_some(address)
     }
 }

@@ -251,7 +251,7 @@ fn hold_refused(error: AdminError, topic: &str, missing: &[(Arc<str>, Arc<str>)]
     match refused(error, Side::Destination, topic, "AlterConfigs", -1) {
         // Brackets, because the commas of a list would separate configs.
         StepError::Refused(reason) => StepError::Refused(format!(
-            "{reason}; or set what is needed by hand: kafka-configs.sh --alter --entity-type topics --entity-name {topic} \
+            "{reason}; or set these configs by hand: kafka-configs.sh --alter --entity-type topics --entity-name {topic} \
              --add-config '{}'",
             missing
                 .iter()

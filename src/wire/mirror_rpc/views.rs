@@ -113,6 +113,8 @@ wire_struct! {
         1001 => answering: Option<Arc<str>> [0..],
         /// Ours: the forecasts, if they were asked for.
         1002 => forecasts: Vec<MirrorForecast> [0..],
+        /// Ours: the `group.id` of the process that answers.
+        1003 => group_id: Option<Arc<str>> [0..],
         /// Ours: the responses to `removal_queries`, for the mirrors that the answering process has.
         1010 => removals: Vec<MirrorRemovals> [0..],
     }

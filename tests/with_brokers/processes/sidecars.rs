@@ -262,6 +262,23 @@ async fn a_second_process_with_the_same_member_id_ends_and_the_first_goes_on() {
     wait_mirrored(&mut second, &topic, 0).await;
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_process_starts_although_another_group_has_its_member_id_and_its_old_port() {
+    let (source, destination) = shared_pair().await;
+    let (topic, other_topic) = (unique("ours"), unique("theirs"));
+    source.create_topic(&topic, 1, 1, &[]).await;
+    let mut ours = sidecar(source, destination, &topic, "host");
+    wait_mirrored(&mut ours, &topic, 0).await;
+    let old_address = ours.addr_of("listener ready").await.to_string();
+    ours.kill();
+    let (from, to) = (source.bootstrap(), destination.bootstrap());
+    let text = config(&from, &to, &[&other_topic], "").replacen("127.0.0.1:0", &old_address, 1);
+    let mut theirs = Daemon::start(&member(&text, "host", SHORT_SESSION));
+    theirs.addr_of("listener ready").await;
+    ours.start_again();
+    wait_mirrored(&mut ours, &topic, 0).await;
+}
+
 /// For `tests/run full`: several sessions must end.
 mod long {
     use super::*;

@@ -762,6 +762,7 @@ fn describe_cluster_mirrors() {
                 version: "1.2".into(),
             }],
             answering: Some("s1".into()),
+            group_id: None,
             removals: Vec::new(),
             forecasts: vec![MirrorForecast {
                 mirror_name: "east".into(),
