@@ -1,4 +1,4 @@
-//! Reads and changes the facts about groups in the state topic. Must not decide what they say.
+//! Reads and changes the facts about groups in the state topic. Must not choose their values.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! The log of one state partition: read it, append to it. Must not decide what is written.
+//! The log of one state partition: read it, append to it. Must not choose the records to write.
 
 use std::sync::{Arc, Once};
 use std::time::Duration;

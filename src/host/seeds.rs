@@ -1,4 +1,4 @@
-//! Runs a simulation for many seeds, on all cores. Must not know what is simulated.
+//! Runs a simulation for many seeds, on all cores. Must not depend on a specific simulation.
 
 #![cfg(test)]
 

@@ -1,5 +1,5 @@
-//! Appends small batches to one partition, one at a time: the state log. Does what the append machine of `domain::append` decides.
-//! The data path in `mirror` drives thousands of such machines at once. Must not decide what is appended, nor compare logs.
+//! Appends small batches to one partition, one at a time: the state log. Runs the effects of the append machine of `domain::append`.
+//! The data path in `mirror` drives thousands of such machines at once. Must not choose the records to append, nor compare logs.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -71,7 +71,7 @@ pub fn entry_of(producers: &[ProducerState], producer_id: ProducerId) -> Option<
     })
 }
 
-/// What the appender needs from its caller before it can go on.
+/// The appender's state, which determines the caller's next step.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Standing {
     /// The caller must read the log up to this offset, exclusive, and then report the result ([`LogAppender::compared`]).

@@ -1,5 +1,5 @@
 //! One cluster: its id, its brokers, the leaders of the topics of interest, and connections to all brokers. Must not send other
-//! requests than Metadata, nor decide what an error means for a mirror.
+//! requests than Metadata, nor decide how a mirror handles an error.
 
 use std::collections::BTreeSet;
 use std::fmt;

@@ -1,4 +1,4 @@
-//! Compares the records of a partition's two logs. Must not choose what is read, nor decide what a difference means.
+//! Compares the records of a partition's two logs. Must not choose the offsets to read, nor act on a difference.
 
 use super::cluster::Side;
 use super::compacted::Missing;

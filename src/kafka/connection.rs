@@ -1,6 +1,6 @@
 //! One connection to one broker. Requests go out in the order of the calls, and answers come back in that order. Every request has
 //! a deadline. A broken connection is poisoned with the reason and never used again, because the broker may or may not have done
-//! the requests on it. Must not reconnect, retry or know what the requests mean.
+//! the requests on it. Must not reconnect, retry or interpret the requests.
 //!
 //! One task for each connection reads, writes and watches the deadlines. A call puts a whole frame into a bounded queue and waits
 //! for the response. If the caller gives up, the frame is still sent whole, and its response is dropped.

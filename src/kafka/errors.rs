@@ -117,7 +117,7 @@ pub enum RequestError {
         api: &'static str,
         /// The version of the request.
         version: i16,
-        /// What is wrong with the bytes.
+        /// The decoding error.
         #[source]
         source: DecodeError,
     },
@@ -126,7 +126,7 @@ pub enum RequestError {
     Encode {
         /// The request.
         api: &'static str,
-        /// What does not fit.
+        /// The encoding error.
         #[source]
         source: EncodeError,
     },
@@ -182,7 +182,7 @@ pub enum ConnectError {
     Resolve {
         /// The name.
         host: Arc<str>,
-        /// What the resolver says.
+        /// The resolver's error.
         #[source]
         source: Arc<io::Error>,
     },
@@ -197,7 +197,7 @@ pub enum ConnectError {
     Tcp {
         /// Name and address.
         address: String,
-        /// What the system says.
+        /// The operating system's error.
         #[source]
         source: Arc<io::Error>,
     },
@@ -331,7 +331,7 @@ pub enum LoginError {
     Scram {
         /// The mechanism.
         mechanism: Mechanism,
-        /// What is wrong with its message.
+        /// The error in the broker's SCRAM message.
         #[source]
         source: ScramError,
     },
@@ -385,7 +385,7 @@ pub enum TokenError {
     Http {
         /// Host and port.
         endpoint: String,
-        /// What happened.
+        /// The error message.
         words: String,
     },
     /// The endpoint refused the request.
@@ -403,7 +403,7 @@ pub enum TokenError {
     Command {
         /// The program.
         command: String,
-        /// What happened, with the command's standard error.
+        /// The error message, with the command's standard error.
         words: String,
     },
     /// The endpoint accepted the request, but its response has no token.

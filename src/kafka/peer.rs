@@ -1,5 +1,5 @@
 //! Keeps one connection to the listener of each other sidecar. Connects at the first request, and again after the connection broke.
-//! Must not know what the requests mean.
+//! Must not interpret the requests.
 
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;

@@ -76,7 +76,7 @@ pub enum ReadError {
     Batch {
         /// The partition.
         partition: TopicPartition,
-        /// What is wrong with it.
+        /// The error in the batch.
         #[source]
         source: BatchError,
     },
@@ -85,7 +85,7 @@ pub enum ReadError {
     Records {
         /// The partition.
         partition: TopicPartition,
-        /// What is wrong with them.
+        /// The error in the records.
         #[source]
         source: RecordsError,
     },

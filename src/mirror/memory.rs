@@ -1,5 +1,5 @@
 //! The memory for records between fetch and acknowledged append. Each destination broker has a share, so that a slow broker does not take
-//! the memory of the others. Must not know what the bytes are.
+//! the memory of the others. Must not interpret the bytes.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};

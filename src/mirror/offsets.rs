@@ -1,5 +1,5 @@
-//! Requests for the starts and ends of logs. Each function sends one request for all partitions of a broker. Must not know what the
-//! offsets are for.
+//! Requests for the starts and ends of logs. Each function sends one request for all partitions of a broker. Must not interpret the
+//! offsets.
 
 use std::ops::Range;
 use std::time::Duration;

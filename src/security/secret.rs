@@ -45,7 +45,7 @@ pub enum SecretError {
     File {
         /// The file.
         path: PathBuf,
-        /// What the system says.
+        /// The operating system's error.
         #[source]
         source: io::Error,
     },
@@ -54,7 +54,7 @@ pub enum SecretError {
     NotASecret {
         /// The file.
         path: PathBuf,
-        /// What is wrong with it.
+        /// The reason why the content is invalid.
         what: &'static str,
     },
     /// The variable is not set, or no text.

@@ -1,5 +1,5 @@
 //! Wraps any stream in TLS, as client and as server. Reads certificates and keys again when their files change. Must not open
-//! connections or decide what a user may do.
+//! connections or authorize users.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -47,7 +47,7 @@ pub enum TlsError {
     /// The certificate of the other side is not valid.
     #[error("its certificate {why}")]
     Certificate {
-        /// What is wrong with it.
+        /// The reason why the certificate is invalid.
         why: String,
     },
     /// The other side refuses the handshake with a TLS alert.

@@ -14,7 +14,7 @@ use super::watched::{FileError, Watched};
 use crate::config::decode;
 use crate::wire::sasl::{Iterations, ScramCredential, ScramHash};
 
-/// What a user may do.
+/// A set of calls that a user may send.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Role {
@@ -89,7 +89,7 @@ impl FromIterator<Role> for Roles {
 /// One user.
 #[derive(Clone, PartialEq, Eq)]
 pub struct User {
-    /// What the user may do.
+    /// The user's roles.
     pub roles: Roles,
     /// The SCRAM credential of the user's password. A user without a credential logs in with a certificate.
     pub credential: Option<ScramCredential>,
@@ -116,7 +116,7 @@ pub enum UsersError {
     File {
         /// The file.
         path: String,
-        /// What the system says.
+        /// The operating system's error.
         #[source]
         source: std::io::Error,
     },
@@ -125,7 +125,7 @@ pub enum UsersError {
     NotUsers {
         /// The file.
         path: String,
-        /// What is wrong.
+        /// The reason why the file is invalid.
         what: &'static str,
     },
     /// The file is not valid TOML, or has an unknown key. The message does not show the line itself, which may hold a credential.
@@ -135,7 +135,7 @@ pub enum UsersError {
         path: String,
         /// The line, from 1.
         line: usize,
-        /// What is wrong.
+        /// The parser's error message.
         what: String,
     },
     /// A credential is not in the form that `truemirror user` prints.

@@ -1,5 +1,5 @@
 //! Builds a value from files, and builds it again when the files change. While the new files are broken, the old value stays in
-//! use. Must not know what the files mean.
+//! use. Must not interpret the files.
 
 use std::fmt;
 use std::io;

@@ -1,4 +1,4 @@
-//! What this process knows of mirrors and partitions, as DescribeClusterMirrors shows it. Must not send requests.
+//! This process's view of mirrors and partitions, as DescribeClusterMirrors shows it. Must not send requests.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! Reads frames from a stream of bytes. Must not know what is in a frame. Must never reserve as much memory as a length field claims.
+//! Reads frames from a stream of bytes. Must not decode a frame's content. Must never reserve as much memory as a length field claims.
 
 use bytes::{Buf, Bytes, BytesMut};
 use tokio::io::{AsyncRead, AsyncReadExt};

@@ -1,4 +1,4 @@
-//! The listener for peers and operators: Kafka's protocol with the mirror calls of KIP-1279. Must not know what a call does: a
+//! The listener for peers and operators: Kafka's protocol with the mirror calls of KIP-1279. Must not implement a call: a
 //! [`Service`] does.
 //!
 //! The listener is no Kafka broker. Its first response shows an ordinary client that no call it needs is offered. The client's next request

@@ -1,5 +1,5 @@
 //! Changes configs of destination topics. A broker changes all given configs of a topic or none, so a bad key is found and left out: it
-//! must block neither the other keys nor other topics. Must not decide what to change.
+//! must block neither the other keys nor other topics. Must not choose the configs to change.
 
 use std::sync::Arc;
 use std::time::Duration;

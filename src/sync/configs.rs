@@ -1,5 +1,5 @@
 //! Copies topic configs: a config that is set for a mirrored topic at the source is set at the destination, and no other is. Must not put
-//! held configs in force: `sync::topics` does. Must not decide what to change: `domain::topics::configs` does.
+//! held configs in force: `sync::topics` does. Must not choose the configs to change: `domain::topics::configs` does.
 //!
 //! One loop for each mirror runs on the mirror's coordinator. A round describes all held topics at both clusters, a few hundred in a
 //! request. A difference is sent once. A refused config is logged once; it is sent again when the source's value has changed, or much

@@ -1,5 +1,5 @@
 //! Forecasts the losses of a failover if the source died now. Any process can do so for a whole mirror. Must not change
-//! anything, and not decide what counts as lost: `domain::failover::forecast` does.
+//! anything, nor decide which records count as lost: `domain::failover::forecast` does.
 
 use std::collections::BTreeMap;
 use std::ops::{Range, RangeInclusive};

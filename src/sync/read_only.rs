@@ -44,7 +44,7 @@ const ORDINARY_FOR: Duration = Duration::from_secs(600);
 /// Pause before the next check if a cluster does not respond, or is not ready yet.
 const RETRY_PAUSE: Duration = Duration::from_secs(5);
 
-/// What an operator can do if truemirror cannot deny writes.
+/// The advice to the operator if truemirror cannot deny writes.
 const OR_DETECT: &str = "or set mirror.read_only = \"detect\"";
 
 /// Creates and removes the ACLs that make one mirror's topics read-only.

@@ -1,5 +1,5 @@
 //! Checks whether both clusters still have the mirrored topics. Configs and committed offsets are requested by name, and a name may
-//! belong to another topic since the last listing. Must not decide what becomes of a missing topic: `sync::topics` does.
+//! belong to another topic since the last listing. Must not handle a missing topic: `sync::topics` does.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

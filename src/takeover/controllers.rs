@@ -1,4 +1,4 @@
-//! Sends requests to the active controller, and finds it. Must not know what the requests mean.
+//! Sends requests to the active controller, and finds it. Must not interpret the requests.
 
 use std::sync::Arc;
 use std::time::Duration;

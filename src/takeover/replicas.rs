@@ -104,7 +104,7 @@ impl Replicas<'_> {
         Ok(refusals)
     }
 
-    /// Requests an election in each partition. What comes of it shows in the metadata.
+    /// Requests an election in each partition. The metadata shows the result.
     pub(super) async fn elect(
         &self,
         election: Election,

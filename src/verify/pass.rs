@@ -1,4 +1,4 @@
-//! Compares a range of both logs in one pass, record by record, up to the first difference. Must not know what the ends of the logs mean.
+//! Compares a range of both logs in one pass, record by record, up to the first difference. Must not interpret the ends of the logs.
 
 use std::vec;
 
@@ -162,7 +162,7 @@ impl Stream {
         }
     }
 
-    /// Describes for an operator what is at `offset`, if the expected record is missing.
+    /// Describes the log's content at `offset` for an operator, if the expected record is missing.
     fn message(&self, offset: i64) -> String {
         let is_control = |range: &LogRange| (range.start..range.end).contains(&offset);
         let here = if self.controls.iter().any(is_control) {

@@ -19,11 +19,11 @@ pub struct LogRange {
 pub struct Difference {
     /// The offset; `None` if the difference concerns the whole partition.
     pub offset: Option<i64>,
-    /// What is different, as text.
+    /// The difference, as text.
     pub reason: String,
-    /// What the source has there, as text.
+    /// The source's content at this offset, as text.
     pub source: Option<String>,
-    /// What the destination has there, as text.
+    /// The destination's content at this offset, as text.
     pub destination: Option<String>,
     /// The producer of the destination's batch, if there is a batch.
     pub destination_producer_id: Option<ProducerId>,

@@ -1,5 +1,5 @@
 //! Writes record batches of format 2: for the few batches that cannot be copied as they are, and for tests.
-//! Must not decide what goes into a batch.
+//! Must not choose the records of a batch.
 
 use std::io::Write;
 

@@ -1,4 +1,4 @@
-//! The fields of the state topic's records about groups, as bytes and back. Must not decide what a record means.
+//! The fields of the state topic's records about groups, as bytes and back. Must not interpret a record.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! The history of a partition as fields of state records and of WriteMirrorStates. Must not decide what it means.
+//! The history of a partition as fields of state records and of WriteMirrorStates. Must not interpret the history.
 
 use super::schema::wire_struct;
 use crate::domain::failback::history::History;

@@ -86,12 +86,12 @@ pub enum RecordsError {
         base_offset: i64,
         /// Which record, from 0; the record count if bytes follow the last one.
         index: usize,
-        /// What is wrong.
+        /// The kind of error.
         fault: RecordErrorKind,
     },
 }
 
-/// What is wrong with a record.
+/// The ways in which a record can be malformed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 pub enum RecordErrorKind {
     /// The bytes end before the record does.

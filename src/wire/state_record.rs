@@ -1,6 +1,6 @@
 //! Records of the state topic as bytes and back: key = int16 type and fields (classic layout), value = int16 version and
-//! fields (flexible layout, with tagged fields for what may come), as Kafka's coordinator records. Must not decide what a
-//! record means for a state.
+//! fields (flexible layout, with tagged fields for later additions), as Kafka's coordinator records. Must not apply a
+//! record to a state.
 
 use std::sync::Arc;
 

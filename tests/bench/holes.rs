@@ -66,7 +66,7 @@ const ABORTED_BATCH: usize = 1_000;
 /// Control batches in a request, as truemirror's in a wide hole.
 const MARKERS_PER_REQUEST: usize = 5_000;
 
-/// What truemirror and Kafka's own producer keep in flight.
+/// The number of requests that truemirror and Kafka's own producer keep in flight.
 const IN_FLIGHT: usize = 5;
 
 /// Bytes of a batch of empty records at most: Kafka's default for topics.
@@ -112,7 +112,7 @@ async fn open(side: Side, servers: &str, topic: &Arc<str>) -> (Cluster, TopicMet
     (cluster, found)
 }
 
-/// What is written, where, and how often.
+/// The topic, the count and the content of the writes.
 struct Job {
     topic: Arc<str>,
     count: usize,
@@ -246,7 +246,7 @@ impl Job {
         }
     }
 
-    /// What ends a transaction in each of the partitions.
+    /// The marker that ends a transaction in each of the partitions.
     fn marker(
         &self,
         producer_id: ProducerId,
@@ -332,7 +332,7 @@ async fn bare_loop(job: &Job, kind: &str, cluster: &Cluster, metadata: &TopicMet
     line();
     futures::future::join_all(work).await;
     println!("done");
-    // Whoever measures looks at this process once more.
+    // The measuring process samples this process once more before it exits.
     line();
 }
 
@@ -407,7 +407,7 @@ fn check(api: &str, partition: i32, code: ErrorCode) {
     assert!(code.is_none(), "{api}, partition {partition}: {code}");
 }
 
-/// One that no broker has given to anybody.
+/// A producer id that no broker has assigned.
 fn producer_id(partition: i32) -> ProducerId {
     ProducerId(i64::MAX - i64::from(partition))
 }

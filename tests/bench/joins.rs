@@ -1,4 +1,4 @@
-//! What it costs truemirror to join batches, by codec and size. Needs no broker. Must not be part of the product.
+//! Measures the cost of joining batches, by codec and size. Needs no broker. Must not be part of the product.
 //!
 //! `cargo run --release --features bench --bin joins`
 

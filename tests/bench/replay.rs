@@ -36,7 +36,7 @@ const FETCH_BYTES: i32 = 8 << 20;
 const PARTITION_BYTES: i32 = 1 << 20;
 const BATCH_BYTES: usize = 64 << 20;
 
-/// What truemirror and Kafka's own producer keep in flight; a broker remembers as many batches of a producer.
+/// The number of requests that truemirror and Kafka's own producer keep in flight. A broker remembers as many batches of a producer.
 const IN_FLIGHT: usize = 5;
 
 /// With acks=all a connection stands still until the followers have what it carries, so a broker gets three.

@@ -73,7 +73,7 @@ fn parted(page: &str) -> (String, Vec<(String, String)>) {
     (text, blocks)
 }
 
-/// What stands between backticks.
+/// The spans of text between backticks.
 fn code_spans(text: &str) -> Vec<&str> {
     let lines = text.lines();
     lines

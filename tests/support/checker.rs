@@ -17,17 +17,17 @@ use tokio::time::Instant;
 
 use super::HANG;
 
-/// What equal means, and how long reading may take.
+/// The rules of the comparison, and the deadline for reading.
 #[derive(Debug, Clone)]
 pub struct CheckOptions {
     /// For reading everything, on all sides at once.
     pub deadline: Duration,
-    /// What the timestamp type at the destination must be.
+    /// The expected timestamp type at the destination.
     pub timestamp_type: TimestampType,
     /// Compaction runs on both sides at its own times: a record may be missing on one side if that side holds a later
     /// record of its key, or if it is a tombstone, or was deleted by one that the other side still holds.
     pub compacted: bool,
-    /// The source did not keep its deletions until they were copied: what they deleted may still be at the destination.
+    /// The source did not keep its deletions until they were copied: the deleted records may still be at the destination.
     pub missed_deletions: bool,
     /// Compare where the logs begin.
     pub log_start: bool,
@@ -57,7 +57,7 @@ impl Default for CheckOptions {
     }
 }
 
-/// What the timestamp type at the destination must be.
+/// The expected timestamp type at the destination.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum TimestampType {
     /// CreateTime, as the destination reads while it is mirrored.
@@ -66,7 +66,7 @@ pub enum TimestampType {
     Same,
 }
 
-/// What was compared.
+/// The counts of a comparison.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CheckReport {
     /// Partitions compared.
@@ -148,7 +148,7 @@ struct Digest {
     log_append_time: bool,
 }
 
-/// What one reader saw of a topic.
+/// The log ends and records that one reader saw in a topic.
 struct Seen {
     ends: BTreeMap<i32, (i64, i64)>,
     records: BTreeMap<i32, Vec<Digest>>,

@@ -75,7 +75,7 @@ pub async fn look(
     Ok(ends)
 }
 
-/// What the first broker says that answers.
+/// The topic's metadata from the first broker that responds.
 async fn metadata(bootstrap: &str, topic: &str) -> Result<MetadataResponse, String> {
     let name = TopicName(StrBytes::from_string(topic.into()));
     let request = MetadataRequest::default()

@@ -1,5 +1,5 @@
-//! A broker that says what a test wants: real TCP on a free port of the loopback, real frames, answers from a closure.
-//! Must not know what is tested.
+//! A broker that a test scripts: real TCP on a free port of the loopback, real frames, responses from a closure.
+//! Must not depend on a specific test.
 
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -59,7 +59,7 @@ impl Asked {
     }
 }
 
-/// What becomes of a request.
+/// The fake broker's reaction to a request.
 #[derive(Debug)]
 pub(crate) enum Reply {
     /// These bytes are sent.

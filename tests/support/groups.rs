@@ -1,4 +1,4 @@
-//! What consumer groups have committed, read and written by another implementation than the one under test, and members of groups.
+//! Reads and commits offsets of consumer groups, and runs group members. Uses another implementation than the product's.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -82,7 +82,7 @@ async fn at_coordinator<R: Request>(
     client::call(broker, version, request, Duration::from_secs(15)).await
 }
 
-/// What a group has committed, by topic and partition: the offset and the words beside it.
+/// A group's committed offsets and their metadata strings, by topic and partition.
 pub async fn committed(
     cluster: &KafkaCluster,
     group: &str,

@@ -43,7 +43,7 @@ pub const CONTROLLER_ID: i32 = 100;
 /// The error code of a controller that is slow; what was asked for may have been done.
 pub const REQUEST_TIMED_OUT: i16 = 7;
 
-/// What kind of cluster a test wants.
+/// The options of a test cluster.
 #[derive(Debug, Clone)]
 pub struct ClusterOptions {
     /// Names the directory with logs and data.
@@ -276,7 +276,7 @@ impl KafkaCluster {
         self.nodes()[&id].data.clone()
     }
 
-    /// What a node has logged so far.
+    /// A node's log output so far.
     pub fn broker_log(&self, id: i32) -> String {
         let path = self.nodes()[&id].log.clone();
         std::fs::read_to_string(&path).unwrap_or_default()

@@ -1,4 +1,4 @@
-//! What integration tests stand on: real Kafka clusters, a proxy that spoils connections, producers, an independent
+//! Support for integration tests: real Kafka clusters, a proxy that spoils connections, producers, an independent
 //! checker, and the daemon as a process. Nothing here uses the product's own code: a fault in it must not hide itself.
 
 #![allow(
@@ -42,8 +42,8 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// What the tests of a program share in `place`: started at the first call, on a runtime of its own, since that of the test which
-/// comes first ends with that test.
+/// Returns the value that a program's tests share in `place`. The first call starts it on a separate runtime, because a test's runtime
+/// ends with that test.
 pub async fn started_once<T, F>(
     place: &'static OnceLock<T>,
     start: impl FnOnce() -> F + Send + 'static,

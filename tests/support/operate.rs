@@ -51,7 +51,7 @@ pub async fn planned(config: &str) -> Vec<Value> {
     serde_json::from_value(plan["rows"].take()).unwrap()
 }
 
-/// The same, and it must be done. What it printed.
+/// Runs an operator's command and returns its standard output. The command must succeed.
 pub async fn done(daemon: &mut Daemon, arguments: &[&str]) -> String {
     let output = operate(daemon, arguments).await;
     let (out, err) = (text(&output.stdout), text(&output.stderr));
@@ -88,7 +88,7 @@ pub async fn described(daemon: &mut Daemon) -> Vec<Value> {
     shown.as_array().unwrap().clone()
 }
 
-/// What a process printed.
+/// A process's output as text.
 pub fn text(bytes: &[u8]) -> String {
     String::from_utf8_lossy(bytes).into_owned()
 }

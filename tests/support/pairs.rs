@@ -43,7 +43,7 @@ impl<const N: usize> Kind<N> {
 
     /// Waits for a turn. All nodes run then and a proxy lets everything pass, whatever the test before did.
     async fn take(&'static self, options: [ClusterOptions; N]) -> Set<N> {
-        // Whoever has a turn needs a slot to get on: nobody may wait for a turn with a slot in hand.
+        // A test with a turn needs a slot to continue. So a test must not hold a slot while it waits for a turn.
         slots::give_back();
         let turn = self.turns.acquire().await.unwrap();
         slots::take_next().await;

@@ -375,7 +375,7 @@ pub struct Load {
     thread: Option<std::thread::JoinHandle<LoadCounts>>,
 }
 
-/// What a load has done.
+/// The results of a load.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct LoadCounts {
     /// Acknowledged records by topic and partition.
@@ -384,7 +384,7 @@ pub struct LoadCounts {
     pub last_offset: BTreeMap<(String, i32), i64>,
     /// Records that failed for good.
     pub failed: u64,
-    /// What was said of the first of them.
+    /// The error message of the first failed record.
     pub first_failure: Option<String>,
 }
 

@@ -57,7 +57,7 @@ impl Prometheus {
         server
     }
 
-    /// What a path of its API answers.
+    /// Requests a path of the Prometheus API and returns the response's data.
     pub fn ask(&self, path: &str) -> Value {
         let (head, body) = get(self.address, "", path).unwrap();
         let answer: Value = serde_json::from_str(&body).unwrap();

@@ -25,7 +25,7 @@ pub type Replace = Arc<dyn Fn(i16, i16, &mut Vec<u8>) + Send + Sync>;
 /// response frame without its length; `None` lets the broker answer.
 pub type Answer = Arc<dyn Fn(&[u8]) -> Option<Vec<u8>> + Send + Sync>;
 
-/// What happens to a request or its answer.
+/// The proxy's action on a request or its response.
 #[derive(Clone)]
 pub enum Action {
     /// The request reaches the broker later; so do those behind it on that connection.
@@ -131,7 +131,7 @@ pub enum Mode {
     Pass,
     /// Connections are accepted and nothing is ever answered; those that are open fall mute too.
     Mute,
-    /// Nobody listens; open connections are cut.
+    /// The proxy refuses new connections and cuts open connections.
     Refuse,
 }
 
@@ -321,7 +321,7 @@ impl ProxyHandle {
         self.state().requests.clone().into_iter().collect()
     }
 
-    /// Those of them that were asked in this version.
+    /// The number of requests of an API in this version.
     pub fn requests_in(&self, api_key: i16, version: i16) -> u64 {
         let state = self.state();
         let count = state.versions.get(&(api_key, version));

@@ -23,7 +23,7 @@ use tokio::task::JoinSet;
 use super::kafka::{ClusterOptions, KafkaCluster};
 use super::poll_until;
 
-/// One that signs certificates, with a directory for them.
+/// A certificate authority, with a directory for its certificates.
 pub struct Authority {
     issuer: Issuer<'static, KeyPair>,
     directory: tempfile::TempDir,
@@ -71,7 +71,7 @@ impl Authority {
         self.issue_until(common_name, hosts, 2090)
     }
 
-    /// One that holds until the first day of a year.
+    /// A certificate that is valid until the first day of a year.
     pub fn issue_until(&self, common_name: &str, hosts: &[&str], year: i32) -> Identity {
         self.certify(KeyPair::generate().unwrap(), common_name, hosts, year)
     }

@@ -41,7 +41,7 @@ pub struct SegmentBatch {
 }
 
 impl SegmentBatch {
-    /// What a copy must have in common with it: all but who wrote it, and under which leader.
+    /// The fields that a copy must share with this batch: all except the producer's fields and the leader epoch.
     pub fn content(&self) -> (i64, i64, i32, i16, i64, i64, &[u8]) {
         let codec_and_flags = self.codec
             | i16::from(self.log_append_time) << 3

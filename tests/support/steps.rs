@@ -1,4 +1,4 @@
-//! What most tests of the daemon do between their assertions: start it, write records, wait for them, look at ends. Clients go to the
+//! Steps that most daemon tests run between assertions: start it, write records, wait for them, look at ends. Clients go to the
 //! brokers beside a proxy, the daemon through it.
 
 use std::collections::BTreeMap;
@@ -178,7 +178,7 @@ pub async fn wait_mirroring(sidecars: &mut [&mut Daemon], wanted: usize) -> Vec<
     wait_shares(sidecars, |found| found.iter().sum::<usize>() == wanted).await
 }
 
-/// The same, and each of them in some: whoever came first has all of them for a while.
+/// Like [`wait_mirroring`], but each sidecar must have a partition. The first sidecar owns all partitions for a while.
 pub async fn wait_shared(sidecars: &mut [&mut Daemon], wanted: usize) -> Vec<usize> {
     let right = |found: &[usize]| {
         found.iter().sum::<usize>() == wanted && found.iter().all(|share| *share > 0)

@@ -363,7 +363,7 @@ mod long {
         cluster.create_topic(&topic, 1, 1, &[]).await;
         let proxy = cluster.proxy();
         let options = ProducerOptions {
-            // What librdkafka waits for the answer to a Produce; its request.timeout.ms binds the broker only.
+            // The time that librdkafka waits for a Produce response. Its request.timeout.ms binds only the broker.
             extra: vec![("socket.timeout.ms".into(), "3000".into())],
             ..ProducerOptions::default().idempotent()
         };

@@ -8,7 +8,7 @@ use serde::Serialize;
 use super::canary::StepError;
 use crate::cli::output::to_json;
 
-/// What a failover would have lost.
+/// The loss that a failover would have caused.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize)]
 pub struct Loss {
     /// Records that the source had accepted and the destination did not have.

@@ -1,4 +1,4 @@
-//! Commands that change the desired state of topics: sends the call and prints the outcome. Must not decide what is allowed: the
+//! Commands that change the desired state of topics: sends the call and prints the outcome. Must not check if a change is allowed: the
 //! server does.
 
 use std::io::{self, BufRead, Write};

@@ -1,5 +1,5 @@
 //! `start`, `resume` and `recover`: show the records that the mirror would then remove, ask for confirmation and send the call. Must not
-//! decide what is allowed: the server does.
+//! check if the call is allowed: the server does.
 
 use std::io::{self, IsTerminal};
 use std::sync::Arc;

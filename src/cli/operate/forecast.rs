@@ -19,7 +19,7 @@ use crate::wire::mirror_rpc::{
     ForecastPartition, MirrorForecast,
 };
 
-/// What a failover may lose, for schedulers.
+/// Limits on the loss of a failover, for schedulers.
 #[derive(Clone, Copy, Debug, Default, Args)]
 pub struct LimitArgs {
     /// With --dry-run: exit with 3 if a failover now would lose more records, or if the number is unknown; 0 also refuses open transactions
@@ -30,7 +30,7 @@ pub struct LimitArgs {
     pub max_lag: Option<Duration>,
 }
 
-/// What a failover would lose of one topic.
+/// The forecast loss of one topic in a failover.
 #[derive(Debug)]
 struct Row<'f> {
     topic: &'f DescribedMirrorTopic,

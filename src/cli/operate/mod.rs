@@ -1,5 +1,5 @@
 //! The operator's commands: they show and change mirrors through the listener of a running truemirror. Must not need a
-//! configuration, and not decide what is allowed.
+//! configuration, nor check if a call is allowed.
 
 mod change;
 mod confirmation;
@@ -121,7 +121,7 @@ pub struct StopArgs {
     /// Do not ask for confirmation
     #[arg(long, short)]
     pub yes: bool,
-    /// What a failover may lose.
+    /// Limits on the loss of a failover.
     #[command(flatten)]
     pub limits: LimitArgs,
 }

@@ -1,4 +1,4 @@
-//! `truemirror stop`: names the loss, asks for confirmation and sends the call. Must not decide what is allowed: the server does.
+//! `truemirror stop`: names the loss, asks for confirmation and sends the call. Must not check if the stop is allowed: the server does.
 
 use std::io::{self, IsTerminal};
 use std::sync::Arc;

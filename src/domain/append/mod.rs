@@ -338,8 +338,8 @@ impl AppendMachine {
         }
     }
 
-    /// The partition has another leader, or a new connection to its leader. What the machine has read from the old one says nothing about
-    /// the new one, so it resumes.
+    /// The partition has another leader, or a new connection to its leader. Responses from the old leader or connection do not hold for
+    /// the new one, so the machine resumes.
     pub fn leader_moved(&mut self) -> Effect {
         // Long pauses were meant for the old leader.
         self.attempts = self.attempts.min(1);

@@ -1,4 +1,4 @@
-//! Computes our producer ids. Must not know what is produced with them.
+//! Computes our producer ids. Must not depend on the batches that carry them.
 
 use crate::domain::types::{ProducerId, TopicPartition};
 

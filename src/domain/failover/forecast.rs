@@ -1,4 +1,4 @@
-//! What a failover would lose if the source died now: counts the records that only the source has. Must not ask a cluster.
+//! Forecasts the loss of a failover if the source died now: counts the records that only the source has. Must not send requests.
 
 use std::collections::BTreeMap;
 use std::fmt;

@@ -17,7 +17,7 @@ pub struct Prefix<T> {
     pub end_offset: i64,
 }
 
-/// What comes next after a comparison of both logs.
+/// The next append after a comparison of both logs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Beginning {
     /// The next record.

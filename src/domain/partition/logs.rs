@@ -1,4 +1,4 @@
-//! What both clusters have said about the logs of a partition. Must not ask them.
+//! The state of a partition's logs, as both clusters reported it. Must not send requests.
 
 use std::ops::Range;
 

@@ -1,4 +1,4 @@
-//! Decides when a partition that waits counts as standing still. Must not know what it waits for.
+//! Decides when a partition that waits counts as standing still. Must not depend on the cause of the wait.
 
 use std::time::Duration;
 

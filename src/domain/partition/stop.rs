@@ -105,7 +105,7 @@ pub struct StopInputs<T> {
     pub high_watermark: Option<i64>,
     /// This process is surely the owner. A fence has no sequence, so the broker cannot refuse one of a former owner.
     pub may_decide: bool,
-    /// The destination topic is the one that was mirrored. Another one needs no fence, because truemirror writes nothing to it.
+    /// The destination topic is still the mirrored topic. A replaced topic needs no fence, because truemirror writes nothing to it.
     pub is_same_topic: bool,
     /// The state topic has STOPPING, and no write of the partition's state is waiting or in flight.
     pub may_write: bool,
@@ -262,7 +262,7 @@ impl<T: TimePoint> Stop<T> {
         )
     }
 
-    /// What the source has behind its last stable offset, while it is copied.
+    /// The source's records behind its last stable offset, while they are copied.
     pub fn undecided(&self) -> Option<&Undecided> {
         match self {
             Self::CatchUp(CatchUp {
@@ -453,7 +453,7 @@ mod tests {
                 |s| s.source_is_silent = true,
                 Task::AskEnds,
             ),
-            // What is decided is copied, and nothing is behind it.
+            // The decided records are copied, and no record follows them.
             (
                 catch_up(Goal::Decided(ends(10, 10))),
                 |_| {},

@@ -267,7 +267,7 @@ impl Ownership {
         }
     }
 
-    /// Batches below this recorded offset count as adopted, whoever wrote them.
+    /// Batches below this recorded offset count as adopted, regardless of their producer.
     pub fn adopted_below(self, offset: Option<i64>) -> Self {
         Self {
             ours_from: offset,

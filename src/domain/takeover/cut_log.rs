@@ -102,7 +102,7 @@ impl CutLog {
         match self.leads_in {
             Some(known) if requested.leader_epoch < known => return FollowerResponse::NotLeader,
             Some(known) if requested.leader_epoch == known => {}
-            // Another election has made us the leader again. What followers knew before it does not count.
+            // Another election has made us the leader again. The followers' state from before that election does not count.
             _ => {
                 self.leads_in = Some(requested.leader_epoch);
                 self.followers.clear();

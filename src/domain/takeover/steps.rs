@@ -13,7 +13,7 @@ pub struct Shown<'a> {
     pub isr: &'a [BrokerId],
 }
 
-/// What truemirror wants of a partition.
+/// The goal of the takeover for a partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Aim {
     /// Remove the end of its log.

@@ -100,7 +100,7 @@ mod tests {
         #[test]
         fn it_is_never_too_short(steps in proptest::collection::vec((0_i64..20, 0_i64..20), 1..60)) {
             let mut lag = UpToDate::new(0_usize);
-            // What the source had at each time.
+            // The source's end offset at each time.
             let mut had = vec![0_i64];
             let (mut source, mut destination) = (0_i64, 0_i64);
             for (step, (grows, copied)) in steps.into_iter().enumerate() {

@@ -574,7 +574,7 @@ mod tests {
 
     #[test]
     fn one_by_one_finds_the_invalid_configs_in_any_order() {
-        // What each key needs to be set before it; `bad` is never taken.
+        // Some keys need another key to be set first. `bad` is always refused.
         let takes = |key: &str, taken: &[&str]| match key {
             "bad" => false,
             "a" => taken.contains(&"c"),

@@ -1,5 +1,5 @@
-//! The requests of a member to the coordinator of the group, one function for each, and their errors. Must not decide what the
-//! member does next.
+//! The requests of a member to the coordinator of the group, one function for each, and their errors. Must not choose the
+//! member's next step.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -49,7 +49,7 @@ pub(super) enum CallError {
     Decode(#[from] DecodeError),
 }
 
-/// What a member does after a failed request.
+/// A member's next step after a failed request.
 #[derive(Debug)]
 pub(super) enum MemberError {
     /// The member ends.
@@ -253,7 +253,7 @@ impl Calls {
     }
 }
 
-/// What a member tells the group when it joins.
+/// The data that a member sends in its JoinGroup request.
 pub(super) struct Claim<'a> {
     pub(super) owned: &'a std::collections::BTreeSet<TopicPartition>,
     pub(super) generation: i32,

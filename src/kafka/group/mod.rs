@@ -1,6 +1,6 @@
 //! One member of the group that shares the partitions among the sidecars of a destination. It speaks Kafka's classic group protocol
 //! with static membership (KIP-345) and cooperative moves (KIP-429). The coordinator of the group detects dead members, keeps the
-//! list of members and grants the lease. Must not know what the work on a partition is, nor do it.
+//! list of members and grants the lease. Must not depend on the work on a partition, nor do that work.
 //!
 //! ```text
 //! find the coordinator -> JoinGroup (identity, claims) -> SyncGroup (assignment) -> heartbeats

@@ -1,5 +1,5 @@
 //! Reads the ends of the destination's logs and the state of our producers. There is one request for each broker, so that a thousand
-//! partitions cost a few requests. Must not decide what the responses mean.
+//! partitions cost a few requests. Must not interpret the responses.
 
 use std::collections::HashSet;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! Reads and records the [history](crate::domain::failback::history) of a partition. Must not decide what it means.
+//! Reads and records the [history](crate::domain::failback::history) of a partition. Must not interpret the history.
 
 use tracing::warn;
 

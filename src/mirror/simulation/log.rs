@@ -24,7 +24,7 @@ const INVALID_PRODUCER_EPOCH: ErrorCode = ErrorCode(47);
 /// Timestamp, key and value of a record.
 pub(super) type Content = (i64, Option<Bytes>, Option<Bytes>);
 
-/// What a broker remembers of a producer.
+/// A broker's state of one producer.
 #[derive(Clone, Debug)]
 pub(super) struct Producer {
     pub(super) epoch: ProducerEpoch,

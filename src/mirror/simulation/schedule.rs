@@ -1,4 +1,4 @@
-//! The order of events: disorder, then an ending that chance alone would seldom reach. Must not decide what is right.
+//! The order of events: disorder, then an ending that chance alone would seldom reach. Must not check the results.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! A mirror without brokers. Tests decide which responses arrive, and when. Must not decide what is right.
+//! A mirror without brokers. Tests decide which responses arrive, and when. Must not define the expected results.
 //!
 //! No request of the mirror is ever sent. Time stands still except in [`Harness::pass`], so tests run under a paused clock.
 
@@ -59,7 +59,7 @@ bootstrap_servers = ["source:9092"]
 include = ["t"]
 "#;
 
-/// Nobody listens.
+/// A connector that reaches no broker.
 struct Nowhere;
 
 impl Connect for Nowhere {

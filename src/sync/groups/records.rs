@@ -1,5 +1,5 @@
-//! The records about a mirror's groups during one round: read at its start, and kept up to date with its writes. Must not decide what
-//! is written.
+//! The records about a mirror's groups during one round: read at its start, and kept up to date with its writes. Must not choose the
+//! records to write.
 
 use std::sync::Arc;
 

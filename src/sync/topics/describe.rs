@@ -82,7 +82,7 @@ pub(super) async fn at_destination(
     }
 }
 
-/// The topic as the source has it, if it is the one that is mirrored.
+/// The source's metadata of the topic, if the topic still has the mirrored id.
 pub(super) async fn at_source(
     context: &Context,
     topic: &Arc<str>,

@@ -1,5 +1,5 @@
 //! Reconciles the topics of one mirror: finds them at the source, creates and widens them at the destination, holds their configs, and
-//! publishes the state of each topic. Must not touch record data. Must not decide what to do with a topic: `domain::topics::desired` does.
+//! publishes the state of each topic. Must not touch record data. Must not choose a topic's next step: `domain::topics::desired` does.
 //!
 //! A round lists both clusters, and a check reads the state topic. This file routes both to the parts, which own their state and return
 //! effects. A topic that needs requests gets a step: `create`, `hold`, `restore` or `recreate`. After an error the next round comes sooner.
@@ -82,7 +82,7 @@ pub struct TopicsOptions {
     pub config_exclude: NamePatterns,
     /// The replication factor of created topics; -1: the destination's default.
     pub replication_factor: i16,
-    /// What to do with a destination topic that differs from its source.
+    /// The policy for a destination topic that differs from its source.
     pub on_divergence: OnDivergence,
     /// Saves the records that only the destination has, before a topic is deleted.
     pub rescue: bool,

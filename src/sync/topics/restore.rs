@@ -67,7 +67,7 @@ async fn is_still_there(
     is_there().await
 }
 
-/// Restores configs of a topic. `configs` keeps those that are still to be restored.
+/// Restores configs of a topic. Only the configs that are not yet restored stay in `configs`.
 async fn restore_configs(
     context: &Context,
     topic: &Arc<str>,

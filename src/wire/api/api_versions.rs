@@ -1,5 +1,5 @@
-//! The APIs and versions that a broker speaks. This is the first request on every connection (KIP-35, KIP-511). Must not decide what an
-//! answer means.
+//! The APIs and versions that a broker speaks. This is the first request on every connection (KIP-35, KIP-511). Must not interpret a
+//! response.
 //! After Kafka 4.4's `ApiVersionsRequest.json`, `ApiVersionsResponse.json`.
 
 use std::sync::Arc;

@@ -1,5 +1,5 @@
 //! How a broker joins a cluster without ZooKeeper, stays in it and leaves (KIP-631, KIP-1066). Only controllers answer the first two
-//! calls. Must not decide what a response means.
+//! calls. Must not interpret a response.
 //! After Kafka 4.4's `BrokerRegistrationRequest.json`, `BrokerRegistrationResponse.json`, `BrokerHeartbeatRequest.json`,
 //! `BrokerHeartbeatResponse.json`, `UnregisterBrokerRequest.json`, `UnregisterBrokerResponse.json`.
 

@@ -1,4 +1,4 @@
-//! Raising the log start offset (KIP-107). Must not decide what a response means.
+//! Raising the log start offset (KIP-107). Must not interpret a response.
 //! After Kafka 4.4's `DeleteRecordsRequest.json`, `DeleteRecordsResponse.json`.
 
 use std::sync::Arc;

@@ -1,5 +1,5 @@
 //! Reading record batches, with incremental sessions (KIP-227), divergence detection (KIP-595) and topic ids
-//! (KIP-516). Must not decide what a response means.
+//! (KIP-516). Must not interpret a response.
 //! After Kafka 4.4's `FetchRequest.json`, `FetchResponse.json`.
 
 use std::sync::Arc;

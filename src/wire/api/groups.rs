@@ -1,4 +1,4 @@
-//! Membership of groups in the classic protocol, with static members (KIP-345). Must not decide what a response means.
+//! Membership of groups in the classic protocol, with static members (KIP-345). Must not interpret a response.
 //! After Kafka 4.4's `FindCoordinatorRequest.json`, `FindCoordinatorResponse.json`, `JoinGroupRequest.json`,
 //! `JoinGroupResponse.json`, `HeartbeatRequest.json`, `HeartbeatResponse.json`, `LeaveGroupRequest.json`,
 //! `LeaveGroupResponse.json`, `SyncGroupRequest.json`, `SyncGroupResponse.json`; from the versions of Kafka 2.3 on, the

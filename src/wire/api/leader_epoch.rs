@@ -1,4 +1,4 @@
-//! Up to which offset a leader epoch reaches (KIP-101, KIP-320). Must not decide what a response means.
+//! Up to which offset a leader epoch reaches (KIP-101, KIP-320). Must not interpret a response.
 //! After Kafka 4.4's `OffsetForLeaderEpochRequest.json`, `OffsetForLeaderEpochResponse.json`.
 
 use std::sync::Arc;

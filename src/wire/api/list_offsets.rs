@@ -1,4 +1,4 @@
-//! Where logs start and end. Must not decide what a response means.
+//! Where logs start and end. Must not interpret a response.
 //! After Kafka 4.4's `ListOffsetsRequest.json`, `ListOffsetsResponse.json`.
 
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! Appending record batches. Must not decide what a response means.
+//! Appending record batches. Must not interpret a response.
 //! After Kafka 4.4's `ProduceRequest.json`, `ProduceResponse.json`.
 
 use std::sync::Arc;

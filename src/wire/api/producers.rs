@@ -1,5 +1,5 @@
-//! Producer ids: which ones a partition knows (KIP-664), and getting a fresh one. Must not decide what a response
-//! means.
+//! Producer ids: lists the ids that a partition knows (KIP-664), and requests a new id. Must not interpret a
+//! response.
 //! After Kafka 4.4's `DescribeProducersRequest.json`, `DescribeProducersResponse.json`,
 //! `InitProducerIdRequest.json`, `InitProducerIdResponse.json`.
 

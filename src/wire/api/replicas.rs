@@ -1,4 +1,4 @@
-//! Which brokers have the replicas of a partition, and which one leads (KIP-455, KIP-460). Must not decide what a response means.
+//! Which brokers have the replicas of a partition, and which one leads (KIP-455, KIP-460). Must not interpret a response.
 //! After Kafka 4.4's `AlterPartitionReassignmentsRequest.json`, `AlterPartitionReassignmentsResponse.json`,
 //! `ListPartitionReassignmentsRequest.json`, `ListPartitionReassignmentsResponse.json`, `ElectLeadersRequest.json`,
 //! `ElectLeadersResponse.json`.

@@ -1,4 +1,4 @@
-//! Logging in (KIP-43, KIP-152, KIP-368). Must not decide what a response means, and never shows what is said.
+//! Logging in (KIP-43, KIP-152, KIP-368). Must not interpret a response, nor print the bytes of a SASL message.
 //! After Kafka 4.4's `SaslHandshakeRequest.json`, `SaslHandshakeResponse.json`, `SaslAuthenticateRequest.json`,
 //! `SaslAuthenticateResponse.json`.
 

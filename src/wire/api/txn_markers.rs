@@ -1,4 +1,4 @@
-//! Control batches that end a transaction on the partitions named. Must not decide what a response means.
+//! Control batches that end a transaction on the partitions named. Must not interpret a response.
 //! After Kafka 4.4's `WriteTxnMarkersRequest.json`, `WriteTxnMarkersResponse.json`.
 
 use std::sync::Arc;

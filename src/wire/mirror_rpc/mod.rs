@@ -1,4 +1,4 @@
-//! The mirror calls of KIP-1279, all in version 0, flexible from 0. Must not decide what a call means.
+//! The mirror calls of KIP-1279, all in version 0, flexible from 0. Must not handle a call.
 //!
 //! ReadMirrorStates and WriteMirrorStates have the keys, fields and numbers of the KIP's page of June 2026, the other calls those of the
 //! prototype of July 2026. Our own fields are tagged, from tag 1000 on, so that they never meet a later field of the KIP. A peer that does

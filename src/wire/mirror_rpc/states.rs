@@ -1,5 +1,5 @@
-//! ReadMirrorStates and WriteMirrorStates: the calls from the owner of a partition to the coordinator of its state. Must not know what a
-//! state means.
+//! ReadMirrorStates and WriteMirrorStates: the calls from the owner of a partition to the coordinator of its state. Must not interpret a
+//! state.
 //! After the schemas on the page of KIP-1279 (June 2026), field by field; the tags from 1000 on are ours.
 
 use std::sync::Arc;

@@ -15,7 +15,7 @@ pub use scram::{
     ScramError, ScramHash, ScramServer,
 };
 
-/// The longest SASL message of a peer that is taken, in bytes. What peers send us are names, passwords, nonces and
+/// The longest SASL message of a peer that is taken, in bytes. Peers send names, passwords, nonces and
 /// short errors: a few hundred bytes. 16 KiB leaves room for passwords that are tokens, and is little enough that
 /// anybody may send it before we know who it is. Tokens that we send are not measured by this.
 pub const MAX_MESSAGE_BYTES: usize = 16 * 1024;

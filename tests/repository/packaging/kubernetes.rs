@@ -17,7 +17,7 @@ fn root() -> &'static Path {
     Path::new(env!("CARGO_MANIFEST_DIR"))
 }
 
-/// What a program prints. It must succeed.
+/// Runs a program and returns its standard output. The program must succeed.
 fn run(program: &Path, arguments: &[&str], packages: &Path) -> String {
     let mut command = Command::new(program);
     command.args(arguments).env("PYTHONPATH", packages);

@@ -13,7 +13,7 @@ use truemirror::config::Config;
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 
-/// What a command prints. It must succeed.
+/// Runs a command and returns its output. The command must succeed.
 fn run(program: &str, arguments: &[&str], directory: &Path) -> String {
     let mut command = Command::new(program);
     command.args(arguments).current_dir(directory);

@@ -44,7 +44,7 @@ fn read_path<'t>(mut text: &'t str, before: &[&'t str], found: &mut Vec<Vec<&'t 
             text = list;
             while !text.trim_start().starts_with('}') {
                 text = read_path(text, &path, found);
-                // What stands behind `as` is no part of the path.
+                // The alias after `as` is no part of the path.
                 text = &text[text.find([',', '}']).unwrap()..];
                 text = text.strip_prefix(',').unwrap_or(text);
             }

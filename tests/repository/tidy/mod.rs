@@ -11,7 +11,7 @@ use truemirror::config::Config;
 
 use self::source::{code, files, module, report, root};
 
-/// What the pure modules may not have: sockets, tasks, clocks, randomness, the environment.
+/// The paths that pure modules must not use: sockets, tasks, clocks, randomness, the environment.
 const IMPURE: &[&str] = &[
     "tokio",
     "std::net",

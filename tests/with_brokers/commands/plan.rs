@@ -269,7 +269,7 @@ async fn what_run_has_done_is_not_planned_again() {
         (found == 3).then_some(()).ok_or_else(|| found.to_string())
     })
     .await;
-    // What an operator has stopped is left alone, whatever the source has by then.
+    // The plan leaves a stopped topic alone, even if the source has changed since.
     stop_and_time(&mut daemon, &topic, 3).await;
     grow(source, &topic, 4).await;
     commit(source, &group, &[(&topic, 0, 45)], "").await;

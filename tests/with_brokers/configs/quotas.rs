@@ -123,7 +123,7 @@ async fn quotas_of_the_source_are_set_and_those_of_the_destination_stay() {
             .ok_or_else(|| copied.to_string())
     })
     .await;
-    // What is changed follows; what is removed stays, as nothing says who made it.
+    // A changed quota is copied. A removed quota stays at the destination, because a quota does not show its creator.
     set_quota(source, client, "request_percentage", Some(1111.0)).await;
     set_quota(source, user, "producer_byte_rate", None).await;
     wait_quotas(destination, client, &[("request_percentage", 1111.0)]).await;

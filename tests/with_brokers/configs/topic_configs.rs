@@ -32,7 +32,7 @@ const INCREMENTAL_ALTER_CONFIGS: i16 = 44;
 /// Error code of POLICY_VIOLATION.
 const POLICY_VIOLATION: i16 = 44;
 
-/// What brokers of the tests have.
+/// The default configs of the test brokers.
 const DEFAULTS: [(&str, &str); 6] = [
     ("flush.messages", "9223372036854775807"),
     ("max.message.bytes", "1048588"),
@@ -94,7 +94,7 @@ pub(crate) async fn wait_has(cluster: &KafkaCluster, topic: &str, wanted: &[(&st
     .await;
 }
 
-/// What a topic that is stopped or paused has must stay so: a topic that is mirrored has followed meanwhile, by this key.
+/// Waits until a config change of a mirrored topic is copied. A stopped or paused topic must keep its configs meanwhile.
 async fn follows(source: &KafkaCluster, destination: &KafkaCluster, topic: &str, value: &str) {
     set(source, topic, &[("segment.ms", Some(value))]).await;
     wait_has(destination, topic, &[("segment.ms", value)]).await;
@@ -186,7 +186,7 @@ async fn a_key_that_the_destination_does_not_know_blocks_nothing_and_is_said_onc
         "{shown}"
     );
 
-    // What was held is applied, too, and nobody is told any more what was refused.
+    // The stop applies the held configs too. The refused config is no longer reported.
     for topic in [&plain, &odd] {
         operator(&mut daemon, "stop", topic).await;
         wait_in(&mut daemon, topic, 0, "STOPPED").await;
@@ -347,7 +347,7 @@ async fn configs_follow_the_source_without_a_word_but_for_those_of_another_clust
     .await;
     let defaults = ["segment.ms", "segment.bytes"].map(|key| (key, default_of(key)));
     wait_has(destination, &topic, &defaults).await;
-    // What somebody changes at the destination is put right.
+    // The daemon reverts a manual config change at the destination.
     let by_hand = [("segment.ms", Some("1")), ("retention.ms", Some("5"))];
     set_in_vain(&daemon, destination, &topic, "segment.ms", &by_hand).await;
     wait_has(destination, &topic, &defaults).await;
@@ -377,7 +377,7 @@ async fn a_held_config_that_changes_at_the_source_is_in_force_once_the_topic_is_
         ("compression.type", Some("gzip")),
     ];
     set(source, &topic, &changes).await;
-    // What is held by another value now is, and the records follow.
+    // The held configs follow the source's new values where needed, and the records are still copied.
     let held = [
         ("retention.ms", "-1"),
         ("retention.bytes", "-1"),

@@ -119,7 +119,7 @@ fn coordinators(destination: &KafkaCluster) -> (GroupMember, Coordinators, Handl
     (member, coordinators, states)
 }
 
-/// What the daemon does for the topics of one mirror, driven by a test.
+/// The daemon's reconciler for the topics of one mirror, driven by a test.
 struct Topics {
     sets: watch::Receiver<Arc<TopicSet>>,
     hold_wanted: mpsc::Sender<Arc<str>>,
@@ -518,7 +518,7 @@ async fn a_refused_creation_is_said_and_tried_again() {
         !permanent && reason.contains("INVALID_REPLICATION_FACTOR") && reason.contains("= 3 needs"),
         "{reason}"
     );
-    // Whoever makes it possible: here the topic is created by hand.
+    // A retry succeeds after any fix. Here the test creates the topic.
     destination.create_topic(&topic, 1, 1, &[]).await;
     topics.unheld(&topic).await;
     topics.end().await;
@@ -765,7 +765,7 @@ async fn missing_permissions_are_named_with_the_command_that_grants_them() {
     source.create_topic(&topic, 1, 1, &[]).await;
     let own = [("retention.ms", "86400000")];
     destination.create_topic(&topic, 1, 1, &own).await;
-    // Kafka's codes: topic 2, group 3, cluster 4; literal 3, allow 3; Read 3, ClusterAction 9, DescribeConfigs 10. What has an
+    // Kafka's codes: topic 2, group 3, cluster 4; literal 3, allow 3; Read 3, ClusterAction 9, DescribeConfigs 10. A resource with an
     // ACL is closed to all others. The broker itself needs ClusterAction, and with it alone nobody makes ACLs: it comes last.
     let (us, other) = ("User:ANONYMOUS", "User:other");
     for (kind, name, principal, operation) in [

@@ -31,7 +31,7 @@ const RECREATE: &str = "[mirror.policy]\non_divergence = \"recreate\"\n";
 /// Api key of DeleteTopics.
 const DELETE_TOPICS: i16 = 20;
 
-/// What the one line says that announces a deletion.
+/// Text of the single log line that announces a deletion.
 const ANNOUNCED: &str = "copies the topic again from the beginning";
 
 fn start_recreating(source: &KafkaCluster, destination: &KafkaCluster, topics: &[&str]) -> Daemon {
@@ -124,7 +124,7 @@ async fn a_foreign_record_goes_with_its_topic_and_all_partitions_flow_again_unde
     let before = [&topic, &other].map(|topic| topic_id(destination, topic));
     let before = futures::future::join_all(before).await;
 
-    // While it lasts, as long as somebody looks, whoever looks is told why.
+    // The status shows the reason while the recreation lasts. The proxy cuts the deletion until the test has seen the reason.
     let proxy = destination.proxy();
     proxy.add(Rule::on(DELETE_TOPICS, Action::CutRequest));
     produce(destination, &topic, 1, &records(9, 1)).await;
@@ -154,7 +154,7 @@ async fn a_foreign_record_goes_with_its_topic_and_all_partitions_flow_again_unde
         .await;
     assert_eq!(held["retention.ms"], "-1", "it is held like any other");
 
-    // What is remembered is about the new one.
+    // The stored state describes the new topic.
     restart(&mut daemon).await;
     produce(source, &topic, 1, &records(2, 20)).await;
     arrives(source, destination, &[&topic]).await;
@@ -404,7 +404,7 @@ async fn what_could_not_be_mirrored_from_nothing_is_not_deleted() {
     wait_failed(&mut daemon, &topic, 1, &words).await;
     restart(&mut daemon).await;
     wait_failed(&mut daemon, &topic, 1, &words).await;
-    // Whoever recreates goes on with others.
+    // The reconciler still recreates other topics.
     produce(destination, &other, 1, &records(9, 1)).await;
     produce(source, &other, 1, &records(2, 10)).await;
     arrives(source, destination, &[&other]).await;
@@ -541,7 +541,7 @@ async fn a_failback_that_may_recreate_says_what_goes_and_brings_what_is_new() {
     let lines = announced(&back);
     assert_eq!(lines.len(), 1, "{lines:#?}");
     assert!(lines[0].contains("offset=10"), "{}", lines[0]);
-    // Whoever stopped is not concerned, and what comes next goes one way.
+    // The stopped mirror is not affected. New records flow in one direction only.
     looks_content(&mut there, a, b, &topic).await;
     produce(b, &topic, 0, &records(4, 5)).await;
     arrives(b, a, &[&topic]).await;

@@ -58,7 +58,7 @@ async fn java(cluster: &KafkaCluster, group: &str, topic: &str, count: Option<us
 /// A member of the group by librdkafka, up to an offset, exclusive.
 async fn librdkafka(cluster: &KafkaCluster, group: &str, topic: &str, end: i64) -> Vec<Seen> {
     let member = member(cluster, group, topic, "classic").await;
-    // What the first polls have taken while it waited for its partitions is read again.
+    // The first polls may consume records while the member waits for its partitions. The member reads these records again.
     let place = offset(cluster, group, topic, 0).await.unwrap_or(0);
     poll_until("the member reads from there", async || {
         let from = rdkafka::Offset::Offset(place);

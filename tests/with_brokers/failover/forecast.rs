@@ -62,7 +62,7 @@ async fn the_forecast_is_the_number_of_records_that_a_dead_source_takes_along() 
     arrives(source, destination, &topics).await;
     wait_offset(destination, &group, behind, 20).await;
 
-    // What is written to a paused topic stays behind, and so does what its groups read.
+    // New records of a paused topic are not copied. The new offsets of its groups are not copied either.
     done(
         &mut daemon,
         &["pause", "--mirror", "test", "--topics", behind],

@@ -13,7 +13,7 @@ use crate::support::steps::{end_of, produce, start, wait_in};
 
 const WRITE_TXN_MARKERS: i16 = 27;
 
-/// What happens between the first control record behind the last stable offset and those that are to follow.
+/// The interruption between the first control record behind the last stable offset and the later control records.
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Interruption {
     ConnectionLost,

@@ -54,7 +54,7 @@ struct Shell<'p> {
 }
 
 impl Shell<'_> {
-    /// What a line prints, or that it failed.
+    /// Runs a command line and returns its output or its error.
     async fn try_line(&self, daemon: &mut Daemon, line: &str) -> Result<String, String> {
         let server = daemon.addr_of("listener ready").await.to_string();
         self.run(&server, line).await

@@ -103,7 +103,7 @@ async fn an_offset_beyond_the_copy_waits_at_its_end_and_then_goes_on() {
     let (topic, group) = (unique("beyond-end"), unique("beyond-end-g"));
     source.create_topic(&topic, 1, 1, &[]).await;
     produce(source, &topic, 0, &records(1, 50)).await;
-    // What is behind an open transaction is not copied.
+    // Records behind an open transaction are not copied.
     let options = ProducerOptions::default().transactional(&unique("beyond-end"));
     let producer = Producer::new(&source.direct_bootstrap(), &options).await;
     producer.begin().await;

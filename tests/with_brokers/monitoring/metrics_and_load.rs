@@ -316,7 +316,7 @@ mod long {
             .collect();
         assert!(!led_by_2.is_empty(), "{views:?}");
         let mut progress = Progress::of(&topic, PARTITIONS);
-        // Whoever waited for it would stand still for longer than a busy machine does by itself.
+        // A partition that waited for the stopped broker would pause longer than a busy machine can explain.
         let away = Duration::from_secs(10);
         let restart = async {
             tokio::time::sleep(Duration::from_secs(1)).await;

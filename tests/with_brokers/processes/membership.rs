@@ -26,7 +26,7 @@ use truemirror::kafka::group::{
 /// Three brokers for the tests in `long`. Each test has its own group.
 struct Shared {
     kafka: KafkaCluster,
-    /// Whoever stops brokers has it alone.
+    /// A test that stops brokers holds this lock exclusively.
     turn: RwLock<()>,
 }
 
@@ -42,13 +42,13 @@ async fn shared() -> &'static Shared {
     .await
 }
 
-/// Who works on what, as those who work see it.
+/// The owner of each partition, as the sidecars see it.
 #[derive(Default)]
 struct Ledger {
     owners: HashMap<TopicPartition, (usize, GroupHandle)>,
     /// Partitions that two had at the same time and could both decide about.
     faults: Vec<String>,
-    /// What was taken from whom, by the sidecar's id.
+    /// The partitions that sidecars have lost, each with the sidecar's id.
     losses: Vec<(String, TopicPartition)>,
     /// Since when something has been nobody's because it was given up, and the longest that anything was.
     given_up: HashMap<TopicPartition, Instant>,
@@ -108,7 +108,7 @@ struct Fleet {
     session: Duration,
     /// Giving something up takes up to so long.
     slowness: Duration,
-    /// What has not been given up by then is taken.
+    /// A sidecar loses a partition that it has not released within this time.
     give_up_timeout: Duration,
     /// How often the sidecar of an id has moved to another address.
     moved: BTreeMap<String, u16>,
@@ -344,7 +344,7 @@ async fn one_gets_everything_two_share_evenly_and_who_leaves_hands_over() {
         assert_eq!(now.members[1].advertised.to_string(), "second.example:9001");
         assert_eq!(now.members[0].config_fingerprint, u64::MAX - 7);
     }
-    // What comes and goes of the work is followed as well.
+    // The assignment also follows added and removed partitions.
     fleet.want(pieces(20, 5));
     fleet.settled("more work", &both, || Ok(())).await;
     fleet.want(pieces(8, 5));
@@ -735,7 +735,7 @@ mod long {
                 assert_eq!(fleet.losses(), [], "nobody lost anything");
             }
 
-            // One that comes back under another address is heard of, and nothing is touched by that either.
+            // The group learns the new address of a restarted sidecar. No partition moves in this case either.
             let id = ["a", "b", "c"][round % 3];
             fleet.relocate(id);
             sidecars.remove(id).unwrap().kill().await;

@@ -53,7 +53,7 @@ async fn wait_has(daemon: &mut Daemon, name: &str, topics: Option<&[&str]>) {
         .await;
 }
 
-/// How often partitions of mirror "test" have begun to look at their logs. What a lost connection makes them do is not among it.
+/// How often partitions of mirror "test" have begun to look at their logs. Resumes after a lost connection do not count.
 async fn begun(daemon: &mut Daemon) -> f64 {
     let labels = [("mirror", "test"), ("cause", "started")];
     daemon.metric_sum("truemirror_resumes_total", &labels).await
@@ -175,7 +175,7 @@ async fn a_configuration_with_faults_changes_nothing_and_what_needs_a_restart_is
     end(&mut daemon).await;
 }
 
-/// Waits until all partitions of a topic are in this state, whoever owns them.
+/// Waits until all partitions of a topic are in this state, regardless of their owners.
 async fn wait_all(daemon: &mut Daemon, topic: &str, partitions: usize, state: &str) {
     poll_until(&format!("{topic} {state}"), async || {
         let shown = described(daemon).await;

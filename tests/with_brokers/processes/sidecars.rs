@@ -91,7 +91,7 @@ async fn two_share_the_work_take_over_from_each_other_and_answer_for_each_other(
     wait_described(&mut one, "MIRRORING").await;
     wait_described(&mut other, "MIRRORING").await;
 
-    // Half of the partitions are another's, and so is most of their coordination, whoever is asked.
+    // Either sidecar accepts a command, although the other sidecar owns half of the partitions and coordinates many of them.
     done(&mut one, &["pause", "--mirror", "test", "--topics", &topic]).await;
     wait_described(&mut other, "PAUSED").await;
     done(
@@ -198,7 +198,7 @@ async fn a_state_topic_that_is_deleted_or_replaced_is_filled_by_those_who_know_w
     all_flow(destination, &topic).await;
     let state = state_topic(&[&topic]);
 
-    // Whoever notices it second finds the topic there already.
+    // The second sidecar to notice the deletion finds the topic already recreated.
     destination.delete_topic(&state).await;
     let flowing = all_flow(destination, &topic).await;
     eprintln!("records flow {flowing:?} after the state topic was deleted");

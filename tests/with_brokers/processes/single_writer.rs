@@ -1,4 +1,4 @@
-//! What a state topic tells, read with somebody else's client: states that follow one another have one writer at a time. Must not
+//! Reads a state topic with an independent client, and checks that consecutive states have one writer at a time. Must not
 //! start or stop anything.
 
 use std::collections::BTreeMap;

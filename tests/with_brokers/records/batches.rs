@@ -170,7 +170,7 @@ async fn all_batches_of_an_answer_are_read() {
     let producer = Producer::new(&source.bootstrap(), &options).await;
     producer.produce(&topic, 0, &texts("one", 100)).await;
     assert_eq!(batches(source, &topic, 0).await.len(), 100);
-    // Those that find nothing are few: what is given back while the destination is slow is fetched after one of them.
+    // A long wait keeps empty fetches few. Batches that are dropped while the destination is slow are fetched again after an empty fetch.
     let extra = "[mirror.fetch]\nmax_wait = \"5s\"";
     let mut daemon = start(source, destination, &[&topic], extra);
     let fetches = poll_until("all 100 mirrored", async || {
@@ -472,7 +472,7 @@ async fn a_foreign_record_while_copying_stops_its_partition_and_no_other() {
         })
         .await;
     };
-    // What was under way lands behind the foreign record, and may take a while; nothing is sent after that.
+    // Batches in flight land behind the foreign record, which may take a while. The daemon sends no batch after that.
     let mut end_when_failed = at;
     loop {
         let found = end(destination, &topic, 0).await;
@@ -713,7 +713,7 @@ async fn records_without_keys_from_before_compaction_stop_their_partition_and_no
     wait_mirrored(&mut daemon, &topic, 1).await;
     assert_eq!(end(destination, &topic, 0).await, 0, "nothing slips in");
     assert_eq!(daemon.metric_sum(refusals, &code).await, made);
-    // What the reason says helps.
+    // The remedy in the error message works.
     destination
         .alter_config(&of_topic, &[("cleanup.policy", Some("delete"))])
         .await;
@@ -748,7 +748,7 @@ async fn times_in_the_future_arrive_as_they_are() {
     };
     let mut times = vec![now, now + TEN_DAYS, now];
     let three: Vec<_> = times.iter().copied().map(at).collect();
-    // What the destination takes of it by itself.
+    // The destination refuses the second record from an ordinary producer.
     let producer = Producer::new(&destination.bootstrap(), &ProducerOptions::default()).await;
     let refused = producer.try_produce(&ordinary, 0, &three[1..2]).await;
     assert!(refused[0].is_err(), "{refused:?}");

@@ -1,4 +1,4 @@
-//! What people's own readers see of a mirrored partition: Java's console consumer, a librdkafka consumer, the tool that shows the lag of
+//! Reads a mirrored partition with ordinary clients: Java's console consumer, a librdkafka consumer, the tool that shows the lag of
 //! groups. Must not read with the daemon's code.
 
 use std::time::Duration;
@@ -48,7 +48,7 @@ async fn hard_topic(source: &KafkaCluster, topic: &str) {
     trim(source, topic, 8).await;
 }
 
-/// What the console consumer prints, line by line.
+/// The console consumer's output, line by line.
 async fn console(cluster: &KafkaCluster, topic: &str, isolation: &str) -> Vec<String> {
     let printed = cluster
         .tool(
@@ -182,7 +182,7 @@ async fn a_librdkafka_consumer_seeks_to_filled_offsets_and_asks_for_times() {
                 );
             }
         }
-        // Whoever has read to the end commits it, and has no lag there.
+        // A consumer that has read to the end commits the end offset, and then has no lag.
         let mut list = TopicPartitionList::new();
         list.add_partition_offset(&name, 0, Offset::Offset(end))
             .unwrap();

@@ -44,7 +44,7 @@ async fn pair() -> Turn {
     .await
 }
 
-/// What stands in the destination, which nothing may change.
+/// The destination's end offset and records, which must not change.
 async fn content(destination: &KafkaCluster, topic: &str) -> (i64, Vec<String>) {
     let all = read_all(&destination.direct_bootstrap(), topic, "read_uncommitted").await;
     (end_of(destination, topic).await, all)
@@ -197,8 +197,8 @@ async fn a_message_set_of_an_old_format_stops_its_partition() {
     for topic in [&topic, &good] {
         wait_mirrored(&mut daemon, topic, 0).await;
     }
-    // One message of format 1 (offset, size, CRC, magic, attributes, timestamp, key, value), then what was there. Who reads from
-    // an earlier offset on is told the truth.
+    // One message of format 1 (offset, size, CRC, magic, attributes, timestamp, key, value), then the original batches. A fetch from
+    // an earlier offset gets the unchanged response.
     let old = on_fetch_answer(|answer| {
         for partition in answer
             .responses

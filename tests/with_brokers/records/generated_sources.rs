@@ -97,7 +97,7 @@ async fn run(seeds: &[u64]) {
         }
         let killed = kill_in_between(&mut daemon, destination, &names, &mut dice);
         tokio::join!(step, killed);
-        // What is removed meanwhile is never seen by it.
+        // The daemon never sees the records that the source removes while the daemon is down.
         if dice.chance(50) {
             daemon.kill();
             starts_at = number + 1 + dice.index(40);
@@ -314,7 +314,7 @@ enum Kind {
     LogAppendTime,
 }
 
-/// What one step does.
+/// The kind of a step.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum What {
     Batches,
@@ -705,7 +705,7 @@ impl<'p> Topic<'p> {
         }
     }
 
-    /// A transactional producer with one of these ids; whoever had it before is done with it.
+    /// A transactional producer with one of these ids; the id's previous producer has finished.
     async fn transactional(
         &self,
         source: &KafkaCluster,

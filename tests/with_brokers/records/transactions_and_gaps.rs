@@ -1,5 +1,5 @@
-//! Sources that are more than plain records, on real Kafka: transactions, holes, logs that begin above 0, times of the broker. What a
-//! read_committed consumer of the source sees is what any consumer of the destination sees. Must not break brokers: they are shared.
+//! Sources with more than plain records, on real Kafka: transactions, holes, logs that begin above 0, broker timestamps. Any consumer of
+//! the destination sees the same records as a read_committed consumer of the source. Must not break brokers: they are shared.
 
 use std::time::Duration;
 
@@ -643,7 +643,7 @@ async fn an_open_transaction_is_named_with_what_ends_it() {
             .ok_or_else(|| format!("{found:?}"))
     })
     .await;
-    // What it says does what it says.
+    // The command that the message recommends aborts the transaction.
     source
         .tool(
             "org.apache.kafka.tools.TransactionsCommand",
@@ -739,7 +739,7 @@ async fn a_gap_is_shown_until_an_operator_takes_note() {
         reason(status, &topic, 0).contains("between offsets 50 and 99")
     };
     daemon.wait_until("the gap is shown", shown).await;
-    // One that has not been filled would be met again.
+    // A restart would find an unfilled gap again, so the test waits until the gap is filled.
     arrives(source, destination, &[&topic]).await;
     restart(&mut daemon).await;
     daemon.wait_until("the gap is shown", shown).await;
@@ -855,7 +855,7 @@ async fn a_producer_id_whose_epochs_are_used_up_gets_a_successor() {
     let said = daemon.log_lines_with(&["next producer id"]);
     let first = |line: &String| line.contains("generation=1");
     assert!(!said.is_empty() && said.iter().all(first), "{said:?}");
-    // What both ids wrote is ours, also for whoever comes later.
+    // A restarted daemon also recognizes the batches of both producer ids as its own.
     restart(&mut daemon).await;
     produce(source, &topic, 0, &records(3, 4)).await;
     transaction(source, &producer, &topic, &records(4, 2), false).await;

@@ -244,7 +244,7 @@ async fn rules_of_every_kind_are_copied_unchanged_and_only_those_that_are_meant(
     let (mut daemon, _) = mirrored(source, destination, include, &[]).await;
     let meant = [&on_t[..], &more[..], std::slice::from_ref(&own)].concat();
     wait_rules(destination, &meant).await;
-    // What goes is looked at twice.
+    // The daemon removes an ACL only after a second check.
     wait_rounds(&mut daemon, "acls", 3).await;
     assert_eq!(all(destination).await, meant.into_iter().collect());
     let (code, printed) = check(&daemon.config_file(), &["--json"]).await;
@@ -307,7 +307,7 @@ async fn a_rule_goes_when_it_goes_at_the_source_and_never_one_of_the_destination
         &[two.clone(), three.clone(), both.clone(), own.clone()],
     )
     .await;
-    // What is its own stands in the state topic.
+    // The state topic records which ACLs the daemon created.
     daemon.kill();
     delete(source, Some(&two)).await;
     daemon.start_again();
@@ -315,7 +315,7 @@ async fn a_rule_goes_when_it_goes_at_the_source_and_never_one_of_the_destination
     wait_rules(destination, &left).await;
     wait_rounds(&mut daemon, "acls", 3).await;
     assert_eq!(all(destination).await, left.iter().cloned().collect());
-    // One that somebody removes at the destination comes back.
+    // The daemon copies an ACL again after its removal at the destination.
     let copied = "truemirror_acls_copied_total";
     assert_eq!(daemon.metric_sum(copied, &[]).await, 0.0);
     delete(destination, Some(&three)).await;

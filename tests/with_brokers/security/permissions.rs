@@ -26,7 +26,7 @@ const TOPICS: usize = 3;
 const USERS: usize = 5;
 const GROUPS: usize = 5;
 
-/// What the source has around its records, and what the destination is to have.
+/// The source's data other than records, which the destination must get too.
 struct Around {
     /// Part of every name.
     id: String,
@@ -159,7 +159,7 @@ async fn grant_what_is_asked_for(
     granted
 }
 
-/// What a `kafka-acls.sh --add` with these arguments creates.
+/// The ACLs that a `kafka-acls.sh --add` with these arguments creates.
 fn rules_of(words: &[&str]) -> Vec<Rule> {
     // In the order of Kafka's codes, from Read (3) on.
     const OPERATIONS: [&str; 9] = [
@@ -261,7 +261,7 @@ mod long {
         arrives(&source, &destination, &names).await;
         around.is_there(&destination).await;
 
-        // Whoever has the jobs is killed somewhere in the middle of them.
+        // The sidecar that runs the jobs is killed while they run.
         let before = one.log().len();
         let mut two = Daemon::start(&member(&text, "two", SHORT_SESSION));
         wait_mirroring(&mut [&mut one, &mut two], TOPICS).await;

@@ -27,12 +27,12 @@ use crate::support::status::{scaled, seed, wait_mirrored, wait_rounds};
 use crate::support::steps::{arrives, produce, reconfigure, wait_config, wait_in};
 use crate::support::{HANG, poll_until};
 
-/// What denies everybody to write to a topic.
+/// The ACL that denies all users writes to a topic.
 fn deny(topic: &str) -> Rule {
     rule((TOPIC, topic, LITERAL), "*", "*", WRITE, DENY)
 }
 
-/// What allows the user `mirror` to write to a topic.
+/// The ACL that allows the user `mirror` to write to a topic.
 fn allow(topic: &str) -> Rule {
     rule((TOPIC, topic, LITERAL), "mirror", "*", WRITE, ALLOW)
 }
@@ -72,7 +72,7 @@ async fn assert_refused(producer: &Producer, topic: &str) {
     assert!(error.contains("opic authorization failed"), "{error}");
 }
 
-/// What the mirror's job says hinders it, once it says so.
+/// Waits until the last error of the mirror's `read_only` job contains this text.
 async fn wait_hindered(daemon: &mut Daemon, words: &str) {
     daemon
         .wait_until(words, |status| {
@@ -125,7 +125,7 @@ async fn others_are_refused_from_the_hold_to_stopped_and_no_longer() {
     produce(source, &topic, 0, &records(2, 100)).await;
     arrives(source, destination, &[&topic]).await;
 
-    // What is ours is in the state topic; a rule that somebody removes comes back.
+    // The state topic records which ACLs the daemon created. The daemon creates a removed ACL again.
     daemon.kill();
     delete(destination, Some(&deny(&topic))).await;
     daemon.start_again();
@@ -291,7 +291,7 @@ async fn assert_left(cluster: &KafkaCluster, wanted: &[Rule]) {
     wait_rules(cluster, wanted).await;
 }
 
-/// What was stopped can be started again.
+/// Reconfigures the daemon so that a stopped topic can be started again.
 fn reconfigure_to_recreate(daemon: &mut Daemon) {
     let file = daemon.config_file();
     let text = std::fs::read_to_string(&file).unwrap();

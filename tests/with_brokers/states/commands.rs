@@ -155,7 +155,7 @@ async fn a_stopped_topic_has_everything_is_writable_and_has_its_own_configs_back
         .filter(|line| !theirs.contains(line))
         .collect();
     assert!(foreign.is_empty(), "{foreign:#?}");
-    // What an ordinary topic with these configs has.
+    // The effective configs of an ordinary topic with these settings.
     let ordinary = unique("ordinary");
     destination.create_topic(&ordinary, 1, 1, &own).await;
     let wanted = destination
@@ -417,7 +417,7 @@ async fn a_topic_that_two_mirrors_want_is_had_by_one() {
     let (from, to) = (source.bootstrap(), destination.bootstrap());
     wait_for_same_end(&from, &to, &[&topic]).await;
     assert_equal(&from, &to, &[&topic], &CheckOptions::default()).await;
-    // One that comes later does not get it, whatever its name.
+    // A mirror that is added later does not get the topic, regardless of the mirror's name.
     let later = mirror.replace("\"test\"", "\"best\"");
     let plan = planned(&format!("{twice}\n[[mirror]]{later}")).await;
     let of_topic = plan.iter().filter(|row| row["name"] == *topic);

@@ -1,4 +1,4 @@
-//! What stands in a state topic, written and asked for by tests. Must not start anything.
+//! Lets tests write and query the records of a state topic. Must not start anything.
 
 use truemirror::domain::state_log::{MirrorPartition, StateKey, StateRecord, StateValue};
 use truemirror::domain::types::TopicPartition;

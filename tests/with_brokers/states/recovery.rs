@@ -71,7 +71,7 @@ async fn topic_command(daemon: &mut Daemon, command: &str, topic: &str) {
     done(daemon, &arguments).await;
 }
 
-/// What the coordinator answers for partitions of one topic; the codes of errors among it.
+/// The coordinator's results for partitions of one topic, including error codes.
 async fn read_states(
     daemon: &mut Daemon,
     mirror: &str,
@@ -89,7 +89,7 @@ async fn read_states(
     answer.topics.into_iter().next().unwrap().partitions
 }
 
-/// What the coordinator of partition 0 of a topic says once it is loaded.
+/// The coordinator's result for partition 0 of a topic, once the state is loaded.
 pub(crate) async fn read_state(
     daemon: &mut Daemon,
     topic: &str,
@@ -433,7 +433,7 @@ async fn topics_deleted_or_made_anew_at_the_source_fail_for_good() {
         wait_in(&mut daemon, topic, 0, "STOPPED").await;
         wait_given_back(destination, topic).await;
     }
-    // What its owner deletes then is not made again.
+    // The daemon does not recreate a stopped topic that its owner deletes.
     destination.delete_topic(&anew).await;
     restart(&mut daemon).await;
     looked_again(source, destination, &mut daemon, &prefix).await;
@@ -487,7 +487,7 @@ async fn a_destination_topic_that_an_operator_has_deleted_or_replaced_is_left_to
     }
     untouched().await;
 
-    // What is to be had of the copy is gone with it.
+    // The copy is deleted, so a stop restores no configs and copies no group offsets.
     destination.create_topic(&gone, 2, 1, &own).await;
     commit(source, &group, &[(&gone, 0, 5)], "").await;
     topic_command(&mut daemon, "stop", &gone).await;
@@ -561,7 +561,7 @@ async fn another_cluster_under_the_sources_address_halts_the_mirror() {
     })
     .await;
     end(&mut daemon).await;
-    // What the reason says to confirm it is what `plan` goes by, too.
+    // `plan` also accepts the confirmation that the error message recommends.
     let text = std::fs::read_to_string(daemon.config_file()).unwrap();
     let confirmed = format!("[mirror.source]\ncluster_id = \"{theirs}\"");
     for (text, is_refused) in [

@@ -115,7 +115,7 @@ async fn restarts_an_absence_and_a_lost_host_are_seen_by_nobody_for_long() {
         &["stop", "--mirror", "test", "--topics", &single, "--yes"],
     )
     .await;
-    // Whoever is ended while it stops one writes another fence when it begins again.
+    // A sidecar that is ended while it stops a partition writes another fence after its restart.
     poll_until("the single one is STOPPED", async || {
         let shown = described(&mut one).await;
         let mut stopped = shown.iter().filter(|one| one["state"] == "STOPPED");

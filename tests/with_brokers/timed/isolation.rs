@@ -1,4 +1,4 @@
-//! What stands still, or is far behind, delays only itself: frozen brokers, a backlog. Must not share its clusters.
+//! A frozen broker or a backlog delays only the affected partitions. Must not share its clusters.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -161,7 +161,7 @@ async fn a_second_signal_ends_it_at_once(
     .await;
     let frozen = destination.leader_of(topic, 0).await;
     destination.pause(frozen);
-    // What it fetches from here on can only be appended in vain.
+    // From here on, the daemon cannot append the records that it fetches.
     let (_, end) = ends(&source.direct_bootstrap(), topic, "read_committed").await[&0];
     daemon
         .wait_until("records behind the freeze are fetched", |status| {

@@ -80,7 +80,7 @@ async fn nobody_is_told_that_a_state_is_unknown_before_it_is_loaded() {
             }
         }
         if missing == 0 {
-            // Whoever comes late, when all is loaded, knows only that it took no longer than since the start.
+            // If no response showed the loading, the time since the start is an upper bound.
             Ok(loading_since.unwrap_or(started).elapsed())
         } else {
             Err(format!("{missing} are not loaded"))

@@ -386,7 +386,7 @@ async fn the_destination_must_begin_where_the_source_does_or_before() {
                 "the destination's log starts at 5 only"
             );
         }
-        // The beginning does not matter to whoever asks for the end.
+        // A difference at the beginning does not affect `--last`.
         let (code, text, json) = verify_both_ways(pair, &prefix, &["--last", "10"]).await;
         assert_eq!(code, 0, "{text}");
         assert_eq!(json["records"], 10);
@@ -540,7 +540,7 @@ async fn a_batch_above_the_fetch_size_is_read_and_the_tail_gets_shorter_for_it()
     assert_eq!(tail_of_big.from, 1_500);
     assert_eq!(offsets(&tail_of_big.batches), [1_500]);
 
-    // What cannot be read is said: trimmed offsets, offsets that are not there yet, batches above the limit.
+    // The reader returns an error for unreadable data: trimmed offsets, offsets that are not there yet, batches above the limit.
     trim(source, &topic, 700).await;
     let mut reader = VisibleReader::new(cluster.clone(), tp.clone(), id, 0..10, options);
     let error = reader.next().await.unwrap_err();

@@ -30,7 +30,7 @@ const SESSION: Duration = Duration::from_secs(9);
 /// From heartbeat to heartbeat.
 const PACE: Duration = Duration::from_secs(1);
 
-/// What the next request of an API meets.
+/// The fault that the next request of an API gets.
 #[derive(Clone, Copy, Debug)]
 enum Fate {
     Code(ErrorCode),
@@ -330,7 +330,7 @@ async fn a_member_comes_in_through_every_obstacle() {
 
 #[tokio::test]
 async fn heartbeats_keep_the_pace_and_their_answers_lead_back_into_the_group() {
-    // What a heartbeat is told, and how the member joins again: with which member id, whether it could decide throughout.
+    // Each case: the heartbeat's fault, the member id of the next join, and whether the member could decide throughout.
     let cases = [
         (
             Fate::Code(ErrorCode::REBALANCE_IN_PROGRESS),

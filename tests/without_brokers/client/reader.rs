@@ -36,7 +36,7 @@ fn damaged(mut batch: BytesMut) -> Bytes {
     batch.freeze()
 }
 
-/// What a broker says to one Fetch.
+/// A broker's response to one Fetch.
 #[derive(Clone, Debug)]
 enum Said {
     /// These bytes, with the watermark.
@@ -72,8 +72,8 @@ fn answer(asked: &Asked, said: Said) -> Reply {
     asked.answer::<FetchRequest>(&response)
 }
 
-/// Reads 0 to 20 from brokers that say this, one after the other: whoever is asked first leads until the script says
-/// NOT_LEADER_OR_FOLLOWER; from then on the other one does.
+/// Reads 0 to 20 from brokers that send these responses in order. The broker that gets the first request leads until the script has
+/// NOT_LEADER_OR_FOLLOWER. Then the other broker leads.
 async fn read(script: Vec<Said>, topic_id: TopicId) -> (Result<Vec<i64>, ReadError>, Vec<String>) {
     let log = Arc::new(Mutex::new(Vec::new()));
     let script = Arc::new(Mutex::new(script.into_iter()));

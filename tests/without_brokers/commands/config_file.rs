@@ -1,4 +1,4 @@
-//! What people see who write a wrong configuration, and that the shipped ones say the truth.
+//! Checks the error messages for invalid configurations, and that the shipped configurations are accurate.
 //! Must not need a broker.
 
 use std::io::Write;

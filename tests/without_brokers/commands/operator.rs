@@ -23,7 +23,7 @@ use truemirror::wire::mirror_rpc::*;
 /// This limit only ends a hang.
 const HANG: Duration = Duration::from_secs(300);
 
-/// What a test lets a listener say, and what it was asked.
+/// The scripted responses of a listener, and the requests that it received.
 #[derive(Debug, Default)]
 struct Script {
     list: ListClusterMirrorsResponse,
@@ -166,7 +166,7 @@ impl Listeners {
     }
 }
 
-/// What came of a command.
+/// The exit code and output of a command.
 #[derive(Debug)]
 struct Outcome {
     code: i32,

@@ -149,7 +149,7 @@ impl Service for Answers {
     }
 }
 
-/// What the listener logs from WARN on, in the thread of the test.
+/// The listener's log lines at WARN and above, in the thread of the test.
 #[derive(Clone, Debug, Default)]
 struct Log(Arc<Mutex<Vec<u8>>>);
 

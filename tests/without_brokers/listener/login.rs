@@ -1,4 +1,4 @@
-//! Who may talk to the listener, and what to whom is allowed: logins by another implementation, certificates, roles, and everything
+//! Authentication and authorization at the listener: logins by another implementation, certificates, roles, and everything
 //! that can come before a login. Must not need a broker, nor the daemon.
 
 use std::net::SocketAddr;
@@ -80,7 +80,7 @@ impl Service for Counting {
     }
 }
 
-/// A listener with users: alice (operator), olga (observer), peter (peer), all with [`PASSWORD`], and whoever shows a certificate
+/// A listener with users: alice (operator), olga (observer), peter (peer), all with [`PASSWORD`], and any client with a certificate
 /// named `sidecar-1` (peer).
 struct Listening {
     address: SocketAddr,
@@ -198,7 +198,7 @@ impl Listening {
             .map_err(|error| truemirror::domain::error_chain::chain(&error).to_string())
     }
 
-    /// What another implementation, in Python, gets: exit code and answer.
+    /// Runs an independent Python client and returns its exit code and the response.
     async fn python(&self, arguments: &[&str]) -> (Option<i32>, serde_json::Value) {
         let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/data/mirror_client.py");
         let asking = tokio::process::Command::new("python3")
@@ -370,7 +370,7 @@ async fn a_certificate_is_as_good_as_a_login_where_its_name_is_a_users() {
         (1, 1)
     );
 
-    // Nor is it a password: whoever has one logs in with it, whatever the certificate says.
+    // A certificate does not replace a password. A user with a password must log in with it, even if the certificate names that user.
     let peter = listening.authority.issue("peter", &[]);
     let connection = listening.connect(&security(Some(&peter))).await.unwrap();
     let write = connection
@@ -476,7 +476,7 @@ async fn a_listener_whose_certificate_does_not_hold_is_named_with_the_reason() {
             assert!(error.contains(words), "{words}: {error}");
         }
     }
-    // Whoever switched that off does not look at the name, and at all else all the same.
+    // A client with `verify_hostname` off skips the host name check. It still runs all other certificate checks.
     let authority = Authority::new("authority");
     let server = authority.issue("listener", &["kafka.example.org"]);
     let listening = Listening::start_as(&server, authority, Tls::Server, options()).await;

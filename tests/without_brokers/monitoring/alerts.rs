@@ -77,7 +77,7 @@ const fn in_days(days: i64) -> i64 {
     days * 86_400
 }
 
-/// What is measured where all is well.
+/// The metrics of a healthy daemon.
 fn healthy() -> Metrics {
     let metrics = Metrics::new("1").unwrap();
     metrics.count_partitions("m", [PartitionState::Mirroring, PartitionState::Stopped]);
@@ -359,7 +359,7 @@ async fn a_daemon_that_reaches_nothing_is_not_loaded_and_says_for_how_long() {
     let mut daemon = Daemon::start(&config(&nowhere(), &nowhere(), &["t"], ""));
     let first = parse(&daemon.metrics().await.unwrap());
     assert!(first["truemirror_state_partitions{state=\"loading\"}"] > 0.0);
-    // Whoever has not been heard of grows older from the start.
+    // Without any contact, the age of the last contact grows from the start.
     let contact = |scrape: &Scrape| {
         let ages = [
             "group_contact",

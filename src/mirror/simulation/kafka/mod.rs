@@ -39,7 +39,7 @@ use crate::wire::schema::Request;
 
 pub(super) const BROKERS: [i32; 2] = [1, 2];
 
-/// What spoils answers, in percent of all requests.
+/// The rates of injected faults, in percent of all requests.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Faults {
     /// The connection is closed before the request is carried out.

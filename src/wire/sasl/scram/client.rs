@@ -18,7 +18,7 @@ const SERVER_FINAL: &str = "server-final";
 const GS2_HEADER: &str = "n,,";
 
 /// The login of one user at one server: [`first_message`](Self::first_message), [`answer`](Self::answer),
-/// [`finish`](Self::finish). Whoever has not seen `finish` succeed does not know whom it is talking to.
+/// [`finish`](Self::finish). The server is authenticated only after `finish` succeeds.
 pub struct ScramClient {
     hash: ScramHash,
     nonce: String,

@@ -33,7 +33,7 @@ pub enum CredentialError {
     /// Not `SCRAM-SHA-512$<iterations>:<salt>$<stored key>$<server key>`.
     #[error("the SCRAM credential has no valid {field} where it should be")]
     Malformed {
-        /// What is wrong in it.
+        /// The invalid field.
         field: &'static str,
     },
     /// Too few or too many iterations.

@@ -160,7 +160,7 @@ pub enum ScramError {
     Malformed {
         /// Which message.
         message: &'static str,
-        /// What is wrong in it.
+        /// The invalid field.
         field: &'static str,
     },
     /// An extension that must be understood (RFC 5802, section 5.1: `m=`); none is.

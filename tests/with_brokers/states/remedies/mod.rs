@@ -1,4 +1,4 @@
-//! What operators are told to do, and the words on which they move clients: that it leads to where it says. Must not hold what becomes of
+//! Checks that the remedies in messages work, and that the messages on which operators move clients are true. Must not test the copying of
 //! records.
 
 mod case;
