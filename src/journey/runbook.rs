@@ -35,6 +35,11 @@ enum Failover {
 
 type Mirror = RefCell<Deployment>;
 
+/// The reason in a row of `describe --json`.
+fn reason(row: &Value) -> &str {
+    row["errorMessage"].as_str().unwrap_or_default()
+}
+
 pub(super) struct Operator<'w> {
     world: &'w World,
     /// The index of the cluster with the applications.
@@ -194,7 +199,13 @@ impl<'w> Operator<'w> {
         true
     }
 
-    /// Does what the reason of a refused deletion or truncation says.
+    async fn remove_obstacles(&self, mirror: &Mirror, rows: &[Value]) {
+        for row in rows {
+            self.remove_obstacle(mirror, reason(row)).await;
+        }
+    }
+
+    /// Follows the remedy in the reason of a refused deletion or truncation.
     async fn remove_obstacle(&self, mirror: &Mirror, reason: &str) {
         if reason.contains("lacks Create") {
             let destination = mirror.borrow().destination.clone();
@@ -230,7 +241,6 @@ impl<'w> Operator<'w> {
         let wanted = self.world.applications.borrow().partitions();
         self.until(async || {
             let rows = self.describe(mirror).await;
-            let reason = |row: &Value| row["errorMessage"].as_str().unwrap_or_default().to_owned();
             let is_stopped = |row: &Value| {
                 row["desiredState"] == "STOPPED" || reason(row).contains("has stopped this topic")
             };
@@ -243,9 +253,7 @@ impl<'w> Operator<'w> {
                     starting.await;
                 }
             }
-            for reason in rows.iter().map(reason) {
-                self.remove_obstacle(mirror, &reason).await;
-            }
+            self.remove_obstacles(mirror, &rows).await;
             for partition in &wanted {
                 let is_it = |row: &&Value| {
                     row["topic"] == *partition.topic && row["partition"] == partition.partition
@@ -271,8 +279,11 @@ impl<'w> Operator<'w> {
         sleep(millis_below(5_000)).await;
         let settings = self.chain()[0].borrow().settings();
         // The end of a chain does not follow a topic that its source has recreated.
-        let is_repaired = settings.on_divergence == "truncate"
-            || (settings.on_divergence == "recreate" && self.chain().len() == 1);
+        let may_recreate = self.chain().len() == 1;
+        let is_repaired = match settings.on_divergence {
+            "truncate" => may_recreate || !self.world.has_uploads(),
+            policy => policy == "recreate" && may_recreate,
+        };
         if is_repaired && settings.rescue && chance(20) {
             self.world.applications.borrow_mut().end_transactions();
             self.world.lose_tail(&self.world.clusters[self.active]);
@@ -306,8 +317,16 @@ impl<'w> Operator<'w> {
         self.world.applications.borrow_mut().end_transactions();
         let events = self.world.events.replace(Events::None);
         for mirror in self.chain() {
-            self.until(async || self.check(mirror, |pair| pair.has_equal_records()))
-                .await;
+            self.until(async || {
+                let equal = self.check(mirror, |pair| pair.has_equal_records());
+                // Tiered storage refuses a truncation, and the reason names the remedy.
+                if equal.is_err() && self.world.has_uploads() {
+                    self.remove_obstacles(mirror, &self.describe(mirror).await)
+                        .await;
+                }
+                equal
+            })
+            .await;
             self.await_mirroring(mirror, &mut Announcements::default())
                 .await;
             self.until(async || self.check(mirror, |pair| pair.has_equal_offsets()))

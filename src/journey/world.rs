@@ -129,6 +129,15 @@ impl World {
         self.removals > 0
     }
 
+    /// True if a topic of any cluster has tiered storage.
+    pub(super) fn has_uploads(&self) -> bool {
+        self.clusters.iter().any(|cluster| {
+            let state = cluster.state();
+            let mut topics = state.topics.values();
+            topics.any(|topic| topic.configs.contains_key("remote.storage.enable"))
+        })
+    }
+
     /// Lets events happen, without end.
     pub(super) async fn go_on(&self) {
         loop {
