@@ -8,7 +8,7 @@ use super::Topic;
 use crate::domain::failover::additions::is_new;
 use crate::domain::records::align::Shared;
 use crate::domain::state_topic::state::{DesiredState, PartitionState};
-use crate::domain::state_topic::values::PartitionValue;
+use crate::domain::state_topic::values::{PartitionValue, TopicValue};
 use crate::domain::topics::desired::{
     Step, TopicGate, TopicIdentity, belongs_to_its_owner, next_step, sight,
 };
@@ -289,13 +289,29 @@ impl Topic {
         destination: &Metadata,
         effects: &mut Effects,
     ) {
-        if !self.ready
-            && !self.busy
-            && source.is_none_or(|source| self.needs_no_source(context, source))
-            && let Some(there) = destination.topics.get(&self.name)
-            && there.error.is_none()
-        {
+        let there = destination.topics.get(&self.name);
+        let Some(there) = there.filter(|there| !self.busy && there.error.is_none()) else {
+            return;
+        };
+        if self.ready {
+            self.follow_widened(context, source.is_some(), there);
+        } else if source.is_none_or(|source| self.needs_no_source(context, source)) {
             self.prepared(ready(there, count(there)), effects);
+        }
+    }
+
+    /// Takes the partitions that another process has added to the copy, if no listing of the source will bring them. A partition gets an
+    /// owner only if the leader of the group knows it, and a stop waits for every partition.
+    fn follow_widened(&mut self, context: &Context, has_source: bool, there: &TopicMetadata) {
+        let is_ours = |record: TopicValue| {
+            let is_stopping = record.is_to_be_given_back() && !record.last_round_made;
+            is_stopping || (!has_source && record.is_held())
+        };
+        if count(there) > self.entry.partitions
+            && there.topic_id == self.entry.destination_topic_id
+            && context.record(&self.name).is_some_and(is_ours)
+        {
+            self.entry.partitions = count(there);
         }
     }
 
