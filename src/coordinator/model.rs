@@ -319,6 +319,20 @@ impl ReadModel {
             .collect()
     }
 
+    /// True if all topics of the mirror are stopped, and it still `selects` one of them. Such a mirror begins with no new topic. A
+    /// configuration that replaces all topics of a mirror is no failover.
+    pub(crate) fn is_failed_over(&self, mirror: &Arc<str>, selects: impl Fn(&str) -> bool) -> bool {
+        let topics = self.topics(mirror);
+        let is_stopped = |topic: &TopicValue| topic.desired == DesiredState::Stopped;
+        topics.values().all(is_stopped) && topics.keys().any(|name| selects(name))
+    }
+
+    /// True if the mirror has no record of the topic or of its first partition.
+    pub(crate) fn is_new_topic(&self, mirror: &Arc<str>, topic: &Arc<str>) -> bool {
+        let first = MirrorPartition::new(mirror, topic, 0);
+        self.topic(mirror, topic).is_none() && self.partition(&first).is_none()
+    }
+
     /// Another mirror that has the topic. Of two mirrors, the first one gets the topic; if both began together, the first name.
     pub fn rival(&self, mirror: &Arc<str>, topic: &Arc<str>) -> Option<Arc<str>> {
         let ours = self.topic(mirror, topic).is_some();

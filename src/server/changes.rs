@@ -9,6 +9,7 @@ use super::mirror_service::MirrorService;
 use crate::config::NamePatterns;
 use crate::coordinator::Unavailable;
 use crate::coordinator::messages::{refused, unavailable};
+use crate::domain::failover::additions::Listing;
 use crate::domain::shard::{PartitionWrite, Refusal, TopicChange};
 use crate::domain::state_topic::state::{DesiredState, PartitionState};
 use crate::domain::state_topic::values::{DataLoss, MirrorPartition, PartitionValue};
@@ -208,6 +209,29 @@ impl MirrorService {
         model.stopped_by(mirror, topic).is_some() || model.left_by(mirror, topic, None).is_some()
     }
 
+    /// The new topics among `topics` that the mirror does not begin with, because all of its topics are stopped.
+    async fn held_back(&self, mirror: &Arc<str>, topics: &[Arc<str>]) -> Vec<Arc<str>> {
+        let model = self.states.model();
+        let is_failed_over = self
+            .configured(mirror)
+            .is_some_and(|one| model.is_failed_over(mirror, |name| one.filter.matches(name)));
+        let mut new = topics.to_vec();
+        new.retain(|topic| {
+            is_failed_over && model.is_new_topic(mirror, topic) && !self.is_given_up(mirror, topic)
+        });
+        if new.is_empty() {
+            return new;
+        }
+        // A typing error must not leave a record.
+        let listing = self.sources.as_ref().and_then(|all| all.list(mirror));
+        if let Some(listing) = listing
+            && let Listing::Topics(listed) = listing.await
+        {
+            new.retain(|topic| listed.contains_key(topic));
+        }
+        new
+    }
+
     pub(super) async fn start(
         &self,
         request: StartMirrorTopicsRequest,
@@ -240,6 +264,7 @@ impl MirrorService {
             let is_given_up = |topic: &&Arc<str>| self.is_given_up(&mirror, topic);
             let mut given_up: Vec<Arc<str>> =
                 to_change.iter().filter(is_given_up).cloned().collect();
+            given_up.extend(self.held_back(&mirror, &to_change).await);
             let mut changed = self.change(&request, to_change, TopicChange::Start).await?;
             for one in &mut changed {
                 // The mirror begins with the topic as soon as the source has it.
@@ -247,7 +272,7 @@ impl MirrorService {
                     *one = topic_result(Arc::clone(&one.name), Ok(()));
                 }
             }
-            // Another mirror has stopped these topics, and left them to their clients. From now on they belong to this mirror.
+            // A stop of this mirror or of another one has left these topics to the clients. From now on they belong to this mirror.
             let starts = |topic: &Arc<str>| {
                 let mut found = changed.iter();
                 found.any(|one| one.name == *topic && one.error_code.is_none())

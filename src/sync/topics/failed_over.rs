@@ -1,5 +1,5 @@
 //! Keeps a mirror away from the topics and partitions that clients create at the destination after a failover. The old source can return
-//! with topics of the same names. Must not send a request to a cluster.
+//! with topics of the same names, or with topics that the mirror has missed. Must not send a request to a cluster.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -8,8 +8,10 @@ use tracing::warn;
 
 use super::context::Context;
 use super::events::{Effect, Effects, Event};
+use super::selection::Selection;
 use crate::domain::state_topic::state::DesiredState;
 use crate::domain::state_topic::values::TopicValue;
+use crate::domain::topics::drill::is_own_canary;
 
 /// True if the mirror has topics, and all of them are stopped.
 pub(super) fn are_all_stopped(topics: &BTreeMap<Arc<str>, TopicValue>) -> bool {
@@ -24,6 +26,8 @@ pub(super) struct FailedOver {
     released: BTreeSet<Arc<str>>,
     /// True if the mirror has topics, and all of them are stopped.
     all_stopped: bool,
+    /// The new topics that the log has named since all topics are stopped.
+    logged: BTreeSet<Arc<str>>,
 }
 
 impl FailedOver {
@@ -31,6 +35,9 @@ impl FailedOver {
     pub(super) fn update(&mut self, context: &Context) -> bool {
         let mut topics = context.records();
         self.all_stopped = are_all_stopped(&topics);
+        if !self.all_stopped {
+            self.logged.clear();
+        }
         topics.retain(|_, topic| !topic.is_unfinished());
         let before = std::mem::replace(&mut self.released, topics.into_keys().collect());
         before != self.released
@@ -48,6 +55,29 @@ impl FailedOver {
         }
         let last = (0..partitions).rfind(|index| context.partition(name, *index).is_some());
         last.map(|last| last.saturating_add(1))
+    }
+
+    /// True if the mirror must not create this new topic of the source: the destination belongs to its clients since the failover. Records
+    /// nothing, so the mirror begins with the topic as soon as any topic is started.
+    pub(super) fn holds_back(
+        &mut self,
+        context: &Context,
+        selection: &Selection,
+        name: &Arc<str>,
+    ) -> bool {
+        let (model, mirror) = (context.states.model(), &context.mirror);
+        let is_held_back = self.all_stopped
+            && !is_own_canary(mirror, name)
+            && model.is_new_topic(mirror, name)
+            && model.is_failed_over(mirror, |topic| selection.matches(topic));
+        if is_held_back && context.coordinates() && self.logged.insert(Arc::clone(name)) {
+            warn!(
+                %mirror, topic = %name,
+                "all topics of the mirror are stopped, so truemirror does not copy this new topic of the source; truemirror start \
+                 mirrors it"
+            );
+        }
+        is_held_back
     }
 
     /// True for an existing destination topic that the mirror finds only after its failover. Records the topic as stopped, so that only

@@ -465,6 +465,9 @@ impl TopicReconciler {
             return self.schedule.retry();
         }
         let (context, effects) = (&self.context, &mut self.effects);
+        if there.is_none() && self.failed_over.holds_back(context, &self.selection, name) {
+            return;
+        }
         let shared = there.map(|there| {
             let ids = (found.topic_id, there.topic_id);
             self.source_states.history(context, name, ids, count(found))

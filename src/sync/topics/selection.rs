@@ -34,6 +34,11 @@ impl Selection {
         }
     }
 
+    /// True for a topic that the current filter matches.
+    pub(super) fn matches(&self, name: &str) -> bool {
+        self.filter.matches(name)
+    }
+
     /// True for a topic that the configuration includes. An excluded topic also counts until it is STOPPED.
     pub(super) fn includes(&self, context: &Context, name: &Arc<str>) -> bool {
         self.filter.matches(name)

@@ -126,6 +126,22 @@ async fn a_mirror_that_is_being_deleted_at_the_start_publishes_known_and_no_topi
     assert!(set.known && set.topics.is_empty(), "{set:?}");
 }
 
+#[tokio::test]
+async fn a_mirror_whose_topics_are_all_stopped_does_not_begin_with_a_new_topic() {
+    for (desired, begins) in [
+        (DesiredState::Mirroring, true),
+        (DesiredState::Stopped, false),
+    ] {
+        let mut record = begun();
+        if let Some(StateValue::Topic(topic)) = &mut record.value {
+            topic.desired = desired;
+        }
+        let (mut reconciler, _shown) = reconciler_of_all(Handle::of_reader(vec![record]));
+        listed(&mut reconciler, &["t", "new"], &["t"]);
+        assert_eq!(reconciler.topics.get("new").is_some(), begins);
+    }
+}
+
 #[tokio::test(start_paused = true)]
 async fn topics_are_unknown_until_the_sources_state_topic_is_read_or_given_up() {
     let (mut reconciler, shown) = reconciler_of_all(Handle::of_reader(vec![begun()]));
