@@ -40,10 +40,17 @@ impl NamePatterns {
 
     /// True if one of the patterns matches the whole of `name`.
     pub fn matches(&self, name: &str) -> bool {
-        self.patterns.iter().any(|(text, pattern)| match pattern {
-            Pattern::Any => !name.contains('\n'),
-            Pattern::Name => name == text,
-            Pattern::Regex(regex) => regex.is_match(name),
+        self.match_all(&[name])
+    }
+
+    /// True if a single pattern matches all of these names.
+    fn match_all(&self, names: &[&str]) -> bool {
+        self.patterns.iter().any(|(text, pattern)| {
+            names.iter().all(|name| match pattern {
+                Pattern::Any => !name.contains('\n'),
+                Pattern::Name => name == text,
+                Pattern::Regex(regex) => regex.is_match(name),
+            })
         })
     }
 
@@ -83,6 +90,11 @@ impl NameFilter {
     pub fn matches(&self, name: &str) -> bool {
         self.include.matches(name) && !self.exclude.matches(name)
     }
+
+    /// True if the filter selects both names with the same pattern.
+    pub(crate) fn selects_together(&self, one: &str, other: &str) -> bool {
+        self.matches(one) && self.matches(other) && self.include.match_all(&[one, other])
+    }
 }
 
 /// The reason of a regex error, which is its last line, with a hint for patterns of other tools.
@@ -110,6 +122,18 @@ mod tests {
             patterns.push(text).unwrap();
         }
         patterns
+    }
+
+    #[test]
+    fn two_names_are_selected_together_only_by_a_single_pattern() {
+        let filter = NameFilter {
+            include: patterns(&["orders", "stock", "pay-.*"]),
+            exclude: patterns(&["pay-test"]),
+        };
+        assert!(filter.selects_together("pay-eu", "pay-us"));
+        assert!(!filter.selects_together("pay-eu", "pay-test"));
+        assert!(!filter.selects_together("pay-eu", "orders"));
+        assert!(!filter.selects_together("stock", "orders"));
     }
 
     #[test]

@@ -319,18 +319,21 @@ impl ReadModel {
             .collect()
     }
 
-    /// True if all topics of the mirror are stopped, and it still `selects` one of them. Such a mirror begins with no new topic. A
-    /// configuration that replaces all topics of a mirror is no failover.
-    pub(crate) fn is_failed_over(&self, mirror: &Arc<str>, selects: impl Fn(&str) -> bool) -> bool {
-        let topics = self.topics(mirror);
-        let is_stopped = |topic: &TopicValue| topic.desired == DesiredState::Stopped;
-        topics.values().all(is_stopped) && topics.keys().any(|name| selects(name))
-    }
-
-    /// True if the mirror has no record of the topic or of its first partition.
-    pub(crate) fn is_new_topic(&self, mirror: &Arc<str>, topic: &Arc<str>) -> bool {
+    /// True if the mirror does not begin with this new topic: all of its topics are stopped, and the pattern of a stopped topic selects the
+    /// new topic too. A topic with a pattern of its own is the next part of a migration.
+    pub(crate) fn holds_back(
+        &self,
+        mirror: &Arc<str>,
+        topic: &Arc<str>,
+        selects_together: impl Fn(&str, &str) -> bool,
+    ) -> bool {
         let first = MirrorPartition::new(mirror, topic, 0);
-        self.topic(mirror, topic).is_none() && self.partition(&first).is_none()
+        if self.topic(mirror, topic).is_some() || self.partition(&first).is_some() {
+            return false;
+        }
+        let topics = self.topics(mirror);
+        let is_stopped = |known: &TopicValue| known.desired == DesiredState::Stopped;
+        topics.values().all(is_stopped) && topics.keys().any(|name| selects_together(name, topic))
     }
 
     /// Another mirror that has the topic. Of two mirrors, the first one gets the topic; if both began together, the first name.

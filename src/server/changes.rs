@@ -212,12 +212,14 @@ impl MirrorService {
     /// The new topics among `topics` that the mirror does not begin with, because all of its topics are stopped.
     async fn held_back(&self, mirror: &Arc<str>, topics: &[Arc<str>]) -> Vec<Arc<str>> {
         let model = self.states.model();
-        let is_failed_over = self
+        let filter = self
             .configured(mirror)
-            .is_some_and(|one| model.is_failed_over(mirror, |name| one.filter.matches(name)));
+            .map(|one| one.filter)
+            .unwrap_or_default();
+        let together = |one: &str, other: &str| filter.selects_together(one, other);
         let mut new = topics.to_vec();
         new.retain(|topic| {
-            is_failed_over && model.is_new_topic(mirror, topic) && !self.is_given_up(mirror, topic)
+            model.holds_back(mirror, topic, together) && !self.is_given_up(mirror, topic)
         });
         if new.is_empty() {
             return new;

@@ -116,8 +116,7 @@ pub(in crate::cli) async fn plan_topics(
     });
     let source: Described<SourceTopic> = source.collect();
     let mirror: Arc<str> = pair.mirror.name.as_str().into();
-    let selects = |name: &str| pair.mirror.topics.filter.matches(name);
-    let is_failed_over = pair.states.is_failed_over(&mirror, selects);
+    let together = |one: &str, other: &str| pair.mirror.topics.filter.selects_together(one, other);
     let mut missing = Vec::new();
     for (name, partitions) in wanted {
         let here = pair.destination.metadata.topics.get(&name);
@@ -130,7 +129,7 @@ pub(in crate::cli) async fn plan_topics(
             Ok(Some(TopicPlan::Leave(known.desired)))
         } else if let Some(rival) = rival {
             Err(TopicPlan::Taken(refused_for(&rival)))
-        } else if is_failed_over && here.is_none() && pair.states.is_new_topic(&mirror, &name) {
+        } else if here.is_none() && pair.states.holds_back(&mirror, &name, together) {
             Ok(Some(TopicPlan::Leave(DesiredState::Stopped)))
         } else if let Some(other) = here.and_then(|here| {
             let on_divergence = pair.mirror.policy.on_divergence;

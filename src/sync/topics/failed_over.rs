@@ -68,8 +68,9 @@ impl FailedOver {
         let (model, mirror) = (context.states.model(), &context.mirror);
         let is_held_back = self.all_stopped
             && !is_own_canary(mirror, name)
-            && model.is_new_topic(mirror, name)
-            && model.is_failed_over(mirror, |topic| selection.matches(topic));
+            && model.holds_back(mirror, name, |one, other| {
+                selection.filter().selects_together(one, other)
+            });
         if is_held_back && context.coordinates() && self.logged.insert(Arc::clone(name)) {
             warn!(
                 %mirror, topic = %name,

@@ -34,9 +34,8 @@ impl Selection {
         }
     }
 
-    /// True for a topic that the current filter matches.
-    pub(super) fn matches(&self, name: &str) -> bool {
-        self.filter.matches(name)
+    pub(super) fn filter(&self) -> &NameFilter {
+        &self.filter
     }
 
     /// True for a topic that the configuration includes. An excluded topic also counts until it is STOPPED.
