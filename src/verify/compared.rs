@@ -134,7 +134,7 @@ impl Compared {
             if surplus.is_some() {
                 return surplus;
             }
-            let is_copied = may_be_filled && record.offset < self.shared.below;
+            let is_copied = may_be_filled && self.was_copied(record.offset, batch.leader_epoch);
             if record.offset >= batch.base_offset && !is_copied {
                 self.unmatched.get_or_insert(Unmatched {
                     record,
@@ -144,6 +144,14 @@ impl Compared {
             }
         }
         None
+    }
+
+    /// True if the newest round copied `offset`, at which the source now has a batch of `epoch`. Another mirror can have cut the source's
+    /// log since. The offsets behind the cut then have a later epoch.
+    fn was_copied(&self, offset: i64, epoch: LeaderEpoch) -> bool {
+        let fact = self.shared.fact.filter(|_| !self.shared.from_destination);
+        let copied = fact.map_or(LeaderEpoch::NONE, |fact| fact.history.source_epoch);
+        offset < self.shared.below && (copied == LeaderEpoch::NONE || epoch <= copied)
     }
 
     /// Takes a record that only the destination of a compacted topic has.
@@ -328,6 +336,27 @@ mod tests {
         assert_eq!(at(emptied(1), "a"), None);
         assert_eq!(at(record(1, "b"), "b"), None);
         assert_eq!(at(emptied(1), "b"), Some(0));
+    }
+
+    #[test]
+    fn the_history_does_not_explain_a_filler_of_a_later_epoch() {
+        let history = History {
+            copied_end: 1,
+            source_epoch: LeaderEpoch(3),
+            log_end: Some(2),
+            ..History::unknown((TopicId::default(), TopicId::default()))
+        };
+        let at = |author, epoch| {
+            let filler = VisibleBatch {
+                leader_epoch: LeaderEpoch(epoch),
+                ..control(0, TRUEMIRROR)
+            };
+            let shared = Shared::of([Fact { history, author }]);
+            difference(shared, &[filler], &[record(0, "a")])
+        };
+        assert_eq!(at(Author::Itself, 3), None);
+        assert_eq!(at(Author::Itself, 4), Some(0));
+        assert_eq!(at(Author::Reverse, 4), None);
     }
 
     #[test]
