@@ -360,7 +360,9 @@ async fn fork(
         }
         match theirs.zip(ours) {
             Some((theirs, ours)) if same(&theirs, &ours) => {
-                common_end = common_end.max(destination.batch_end().unwrap_or(offset));
+                // truemirror joins batches, so the rest of one side's batch can be records that the other side has lost.
+                let batch_end = lower(source.batch_end(), destination.batch_end());
+                common_end = common_end.max(batch_end.unwrap_or(offset));
                 (fork, is_proved) = (None, true);
             }
             None if compacted && offset < common_end => {}
