@@ -247,6 +247,8 @@ impl Job {
     /// Returns false if there was nothing to do.
     async fn sync(&mut self, scope: &Scope, stats: &mut RoundStats) -> Result<bool, Unavailable> {
         let mut records = Recorded::read(&self.context).await?;
+        // Before groups are moved back: the new record of a group can equal its record from before the truncation.
+        self.ours.forget_outdated(&records.all);
         let took_over = inherited::take_over(&self.context, &mut records, stats).await?;
         let copies = self.copies(scope);
         if matches!(scope, Scope::All) {

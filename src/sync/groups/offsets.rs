@@ -85,6 +85,17 @@ impl OurOffsets {
         self.known.get(group)?.get(&name.topic)
     }
 
+    /// Forgets the commits whose record has changed or is gone.
+    pub(super) fn forget_outdated(&mut self, records: &GroupRecords) {
+        self.known.retain(|group, topics| {
+            topics.retain(|topic, known| {
+                let record = own_commits(records, topic, group);
+                record.is_some() && record == known.tracker.record()
+            });
+            !topics.is_empty()
+        });
+    }
+
     /// Follows the state topic, for the groups that the round has `found` at the source and `here`. Leaves out a topic of a group
     /// until its inherited commits are taken over: nothing is committed there.
     pub(super) fn load(
@@ -93,13 +104,7 @@ impl OurOffsets {
         found: &BTreeMap<Arc<str>, Offsets>,
         here: &BTreeMap<Arc<str>, Here>,
     ) {
-        self.known.retain(|group, topics| {
-            topics.retain(|topic, known| {
-                let record = own_commits(records, topic, group);
-                record.is_some() && record == known.tracker.record()
-            });
-            !topics.is_empty()
-        });
+        self.forget_outdated(records);
         for (group, offsets) in found {
             let Some(here) = here.get(group) else {
                 continue;
@@ -336,6 +341,18 @@ mod tests {
         mirror.records = [(key, GroupValue::Commits(own))].into();
         mirror.here = at(100);
         assert_eq!(mirror.round(20, log), Some(20));
+    }
+
+    #[test]
+    fn a_group_that_was_moved_back_follows_the_source_if_its_record_is_as_before() {
+        let (mut mirror, log) = (Mirror::new(), (0, 100));
+        assert_eq!(mirror.round(58, log), Some(58));
+        assert_eq!(mirror.round(64, log), Some(64));
+        mirror.ours.intend(&"g".into(), &at(64), &Offsets::new());
+        // A truncation at 58 removes the record, and the move to 58 writes the same record again.
+        mirror.ours.forget_outdated(&GroupRecords::new());
+        mirror.here = at(58);
+        assert_eq!(mirror.round(14, log), Some(14));
     }
 
     #[tokio::test(start_paused = true)]
