@@ -28,8 +28,10 @@ impl LastRounds {
 impl ReadModel {
     pub(crate) fn last_rounds(&self, mirror: &Arc<str>) -> LastRounds {
         let topics = self.topics(mirror).into_iter();
-        let waiting =
-            topics.filter(|(_, topic)| topic.is_to_be_given_back() && !topic.last_round_made);
+        // A stop that still adds partitions has its last round ahead.
+        let waiting = topics.filter(|(_, topic)| {
+            topic.stop_adds.is_some() || (topic.is_to_be_given_back() && !topic.last_round_made)
+        });
         let mut waiting: BTreeMap<_, _> =
             waiting.map(|(name, _)| (name, BTreeSet::new())).collect();
         if !waiting.is_empty() {

@@ -20,6 +20,8 @@ use crate::wire::mirror_rpc::{
 const UNSELECTED: &str = "mirror.topics does not select the topic, so nothing is copied and the copy stays read-only; select it \
                           again, or stop it";
 
+const ADDING: &str = "the stop first copies this new topic of the source";
+
 impl MirrorService {
     pub(super) fn describe(&self, request: &DescribeClusterMirrorsRequest) -> Vec<DescribedMirror> {
         let model = self.states.model();
@@ -79,6 +81,18 @@ impl MirrorService {
                 .error_message
                 .map(|reason| with_command(&reason, &name, &key.topic).into());
             topics.entry(key.topic).or_default().push(partition);
+        }
+        // A topic without a recorded partition would be missing, and the stop would look complete. Every topic has partition 0.
+        for (topic, _) in desired.iter().filter(|(_, one)| one.stop_adds.is_some()) {
+            topics.entry(Arc::clone(topic)).or_insert_with(|| {
+                vec![DescribedMirrorPartition {
+                    partition_index: 0,
+                    state_value: PartitionState::Stopping.name().into(),
+                    error_message: Some(ADDING.into()),
+                    state_epoch: -1,
+                    ..DescribedMirrorPartition::default()
+                }]
+            });
         }
         let remembered = model.mirror(&name);
         DescribedMirror {
