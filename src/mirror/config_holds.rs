@@ -23,10 +23,11 @@ impl ConfigHolds {
         self.requested.remove(topic);
     }
 
-    /// Forgets the requests that `sync` has handled.
+    /// Forgets the requests that `sync` has handled, and the requests of stopped topics: `sync` drops them when it restores a topic.
     pub(crate) fn update(&mut self, topics: &TopicSet) {
         let gate = |topic: &str| topics.topics.get(topic).map(|entry| &entry.gate);
-        self.requested
-            .retain(|topic| gate(topic) == Some(&TopicGate::Unheld));
+        self.requested.retain(|topic| {
+            gate(topic) == Some(&TopicGate::Unheld) && !topics.outdated.contains(topic)
+        });
     }
 }

@@ -95,6 +95,7 @@ impl TopicTable {
             if let Some(topic) = self.get_mut(&name) {
                 changed |= topic.follow_start(&record, effects);
                 changed |= topic.follow_recreation(context, &record, effects);
+                changed |= topic.follow_restore(&record);
             }
         }
         changed

@@ -155,3 +155,24 @@ async fn topics_are_unknown_until_the_sources_state_topic_is_read_or_given_up() 
     let set = Arc::clone(&shown.borrow());
     assert!(set.known && set.topics.contains_key("t"), "{set:?}");
 }
+
+#[tokio::test]
+async fn a_topic_that_another_process_restores_is_not_held_any_more() {
+    let (reconciler, _) = reconciler_of_all(Handle::of_reader(vec![begun()]));
+    let hold = crate::domain::topics::desired::Hold {
+        max_message_bytes: 1,
+        tombstones_kept: None,
+    };
+    let restored = TopicValue::default();
+    let held = TopicValue {
+        restored_configs: vec![("retention.ms".into(), None)],
+        ..TopicValue::default()
+    };
+    let mut topic = Topic::new(&"t".into());
+    topic.claimed(&reconciler.context, hold, &mut Effects::new());
+    // The first record is older than the hold.
+    for (record, is_held) in [(&restored, true), (&held, true), (&restored, false)] {
+        assert_eq!(topic.follow_restore(record), !is_held);
+        assert_eq!(topic.is_held(), is_held);
+    }
+}

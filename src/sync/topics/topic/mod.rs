@@ -27,6 +27,8 @@ pub(super) struct Topic {
     ready: bool,
     /// The data path has requested to hold its configs.
     hold_wanted: bool,
+    /// The topic's record showed held configs at the last check.
+    hold_recorded: bool,
     /// A step of the topic waits or runs.
     busy: bool,
     /// The mirror begins with this topic: another mirror may want it at the same time.
@@ -64,6 +66,7 @@ impl Topic {
             },
             ready: false,
             hold_wanted: false,
+            hold_recorded: false,
             busy: false,
             new_claim: false,
             missed_at_source: 0,

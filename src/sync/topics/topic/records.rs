@@ -5,6 +5,7 @@ use super::Topic;
 use crate::domain::failback::recreate::{OnDivergence, Repair, divergence};
 use crate::domain::state_topic::state::{DesiredState, PartitionState};
 use crate::domain::state_topic::values::{PartitionValue, TopicValue};
+use crate::domain::topics::desired::TopicGate;
 use crate::sync::topics::context::Context;
 use crate::sync::topics::events::{Effect, Effects, Work};
 use crate::sync::topics::reasons;
@@ -57,6 +58,19 @@ impl Topic {
             }
         }
         false
+    }
+
+    /// Forgets the hold when the mirror's coordinator has restored the topic. Otherwise this process would append under the topic's own
+    /// configs after a start, and would not hold them as the next coordinator. True if the topic was held.
+    pub(crate) fn follow_restore(&mut self, record: &TopicValue) -> bool {
+        // Only a change counts: the read model can still show the record from before a new hold.
+        let was_recorded = std::mem::replace(&mut self.hold_recorded, !record.was_with_clients());
+        let is_restored = was_recorded && !self.hold_recorded && self.is_held();
+        if is_restored {
+            self.hold_wanted = false;
+            self.entry.gate = TopicGate::Unheld;
+        }
+        is_restored
     }
 
     /// Queues a recreation if one has begun, or if a partition differs from its source.
