@@ -260,7 +260,10 @@ pub(crate) fn compare_starts(
     // Only a fetch may raise the start beyond the copy's: the destination's records are deleted up to it.
     let logs = partition.logs_mut();
     logs.source_start = logs.source_start.max(source_start.min(Some(start)));
-    if let Err(missing) = logs.found_start(start) {
+    // The destination's own retention works until the configs are held, which is after the comparison of both logs.
+    if let Err(missing) = logs.found_start(start)
+        && start > partition.shared(cx).removable_below()
+    {
         let cause = Cause::of_difference(missing.diverged_at());
         partition.fail("diverged", missing.to_string(), cause, cx, effects);
     }
