@@ -283,14 +283,13 @@ impl Request {
         if start >= end.min(source_start) || self.is_adopted() {
             return Ok(None);
         }
-        if self.shared.fact.is_none() {
-            let is_ours = self.is_ours(self.writer_at(start).await?)
-                && self.is_ours(self.writer_at(end.saturating_sub(1)).await?);
-            return Ok((!is_ours).then_some(AlignFailure::NotCopied {
-                offset: start,
-                source_start,
-            }));
+        if self.shared.fact.is_none()
+            && self.is_ours(self.writer_at(start).await?)
+            && self.is_ours(self.writer_at(end.saturating_sub(1)).await?)
+        {
+            return Ok(None);
         }
+        // A truncation judges in the same way, so it finds an end to remove. Aborted records do not count.
         let both = self.both();
         let found = both.not_copied_from(&self.partition, self.shared, self.verify_options());
         let found = Box::pin(found).await?;

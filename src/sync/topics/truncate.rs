@@ -90,6 +90,13 @@ pub(super) async fn foresee_truncation(
     takeover(context)?.check().await?;
     let found = subject.surpluses(vec![partition]).await?;
     if found.is_empty() {
+        // Retention can have removed the difference since the last comparison.
+        let verdict = Box::pin(subject.compare(vec![partition])).await;
+        if !matches!(verdict, removal::Verdict::Differs(_)) {
+            return Err(RepairError::Retriable(StepError::Waiting(format!(
+                "the logs of partition {partition} have changed: truemirror compares them again"
+            ))));
+        }
         return Err(RepairError::Fatal(format!(
             "partition {partition} has no end that only the destination has; set on_divergence = \"recreate\", then run truemirror \
              recover"
