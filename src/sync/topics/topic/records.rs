@@ -61,13 +61,16 @@ impl Topic {
     }
 
     /// Forgets the hold when the mirror's coordinator has restored the topic. Otherwise this process would append under the topic's own
-    /// configs after a start, and would not hold them as the next coordinator. True if the topic was held.
+    /// configs after a start, and would not hold them as the next coordinator. A failure ends too: the source may have a new topic at the
+    /// next start, and a listing finds a cause that has stayed. True if the gate has changed.
     pub(crate) fn follow_restore(&mut self, record: &TopicValue) -> bool {
         // Only a change counts: the read model can still show the record from before a new hold.
         let was_recorded = std::mem::replace(&mut self.hold_recorded, !record.was_with_clients());
-        let is_restored = was_recorded && !self.hold_recorded && self.is_held();
+        let is_restored =
+            was_recorded && !self.hold_recorded && (self.is_held() || self.failed_for_good());
         if is_restored {
             self.hold_wanted = false;
+            self.failure_recorded = false;
             self.entry.gate = TopicGate::Unheld;
         }
         is_restored
