@@ -265,12 +265,37 @@ impl Request {
                 true => found.source_epoch,
                 false => leader_epoch,
             };
-            (agreed.left_out, is_proved) = (found.left_out, found.is_proved);
+            is_proved = found.is_proved;
+            agreed.left_out = Box::pin(self.without_aborted(found.left_out)).await?;
         }
         if !is_proved {
             ensure(self.uncompared(&ends).await?)?;
         }
         Ok(agreed)
+    }
+
+    /// The transactions that the source has not aborted. A stop reads uncommitted records, so it also takes an aborted transaction for left
+    /// out if the marker lies behind the destination's end. The history would then end in front of records that were copied.
+    async fn without_aborted(&self, left_out: Vec<Hidden>) -> Result<Vec<Hidden>, AlignError> {
+        let mut kept = Vec::new();
+        if left_out.is_empty() {
+            return Ok(kept);
+        }
+        let (_, stable) = self.start_and(&self.source, OffsetKind::LastStable).await?;
+        for one in left_out {
+            if one.first_offset < stable {
+                let (source, partition) = (self.source.clone(), self.partition.clone());
+                let range = one.first_offset..one.first_offset.saturating_add(1);
+                let options = self.options(true);
+                let mut reader =
+                    VisibleReader::new(source, partition, self.source_topic_id, range, options);
+                if reader.next().await?.is_some_and(|batch| batch.is_aborted) {
+                    continue;
+                }
+            }
+            kept.push(one);
+        }
+        Ok(kept)
     }
 
     /// Judges the destination's records below the source's log start, which the mirror would remove. No equal record vouches for them.
