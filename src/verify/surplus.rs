@@ -160,10 +160,10 @@ async fn search(logs: &Uncompared<'_>) -> Result<Surplus, NoSurplus> {
         let theirs = proof_start(sides.reader(Side::Source, window, true), below).await;
         start = start.min(theirs.map_err(Unread::source)?);
     }
-    let mut found = fork(sides, range(start, end), below, committed, compacted).await?;
+    let mut found = fork(logs, range(start, end), below, committed, compacted).await?;
     if found.offset < below.min(end) || !found.is_proved && !compacted && start > first {
         // A side has lost records since, so the logs can differ earlier.
-        found = fork(sides, range(first, end), 0, committed, compacted).await?;
+        found = fork(logs, range(first, end), 0, committed, compacted).await?;
     }
     // Without its end, a transaction would stay open for ever.
     let mut from = found.offset.min(destination.last_stable);
@@ -323,12 +323,13 @@ struct Fork {
 /// The first offset of `range` at which consumers see a difference, else its end. In a compacted log, a record on one side only is no
 /// difference up to the last batch that both logs have, or up to `common_end`: the cleaner of the other side has removed it.
 async fn fork(
-    sides: &Sides,
+    logs: &Uncompared<'_>,
     range: LogRange,
     mut common_end: i64,
     committed: bool,
     compacted: bool,
 ) -> Result<Fork, Unread> {
+    let (sides, shared) = (logs.sides, logs.shared);
     let log = |side, committed| Cursor::new(Some(sides.reader(side, range, committed).sparing()));
     let mut source = log(Side::Source, true);
     let mut destination = log(Side::Destination, committed);
@@ -343,6 +344,8 @@ async fn fork(
         };
         let theirs = source.at(offset).await.map_err(Unread::source)?;
         let ours = destination.at(offset).await.map_err(Unread::destination)?;
+        // As in an alignment, only a later equal record shows that the source had such a record.
+        let is_doubtful = theirs.is_none() && shared.is_behind_reverse_stop(offset);
         if compacted && theirs.is_none() {
             while batch
                 .as_ref()
@@ -365,7 +368,7 @@ async fn fork(
                 common_end = common_end.max(batch_end.unwrap_or(offset));
                 (fork, is_proved) = (None, true);
             }
-            None if compacted && offset < common_end => {}
+            None if compacted && offset < common_end && !is_doubtful => {}
             None if compacted => fork = lower(fork, Some(offset)),
             _ => break offset,
         }
