@@ -99,7 +99,8 @@ impl World {
             mirrors: mirrors.collect(),
             applications: RefCell::new(Applications::new(clusters[0].clone())),
             clusters,
-            events: Cell::new(Events::All),
+            // No topic exists before the operator begins.
+            events: Cell::new(Events::None),
             story,
             kills: one_of(&[0, 1, 3]),
             removals: one_of(&[0, 4, 12]),
