@@ -142,7 +142,7 @@ impl Request {
         if end <= source_end || !self.is_ahead_by_stop(&ends).await? {
             return self.compare_ends(ends, leader_epoch).await;
         }
-        if !self.may_wait_behind_stop().await? {
+        if !self.stops && !self.may_wait_behind_stop().await? {
             return Err(AlignError::Differs(AlignFailure::AheadByStop {
                 source_end,
             }));
@@ -173,7 +173,8 @@ impl Request {
         let is_recorded = self.shared.is_of_stop(source_end)
             && self.shared.is_of_stop(end.saturating_sub(1))
             && !self.shared.from_destination;
-        if !is_recorded || ends.destination_last_stable_offset < end {
+        // An earlier owner can have written the control record of this stop without recording the stop.
+        if !(is_recorded || self.stops) || ends.destination_last_stable_offset < end {
             return Ok(false);
         }
         let from = source_end.max(ends.destination_log_start_offset);

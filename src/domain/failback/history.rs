@@ -198,6 +198,8 @@ impl OwnRound {
             let recorded = recorded.filter(|round| round.ids() == ids);
             let recorded = recorded.unwrap_or_else(|| History::unknown(ids));
             match self.end_before_stop {
+                // Nothing was appended since the round was recorded, so its epoch still holds.
+                Some(end) if end == recorded.copied_end => recorded,
                 // An earlier owner copied up to here. Without the epoch, a later comparison must prove it.
                 Some(end) if was_copying && end > recorded.written_from => History {
                     copied_end: end,
@@ -341,6 +343,11 @@ mod tests {
         };
         for (recorded, was_copying, wanted) in [
             (Some(recorded), true, unproved),
+            (
+                Some(history(2, 10, 90, None)),
+                true,
+                history(2, 10, 90, Some(91)),
+            ),
             (Some(recorded), false, history(2, 10, 20, Some(91))),
             (None, false, nothing),
         ] {

@@ -62,7 +62,8 @@ impl Partition {
             self.own.finish();
         }
         let before = std::mem::replace(&mut self.source_ends_at, agreed.source_ends_at);
-        if let Some(offset) = agreed.source_ends_at.filter(|_| before.is_none()) {
+        let begins_to_wait = before.is_none() && self.state().stop().is_none();
+        if let Some(offset) = agreed.source_ends_at.filter(|_| begins_to_wait) {
             warn!(
                 mirror = &*cx.name, topic = %self.name.topic, partition = self.name.partition, offset, reason = behind_stop(offset),
                 "the destination has all records of the source, but cannot take the next one"
