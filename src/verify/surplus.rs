@@ -16,7 +16,7 @@ use crate::domain::records::align::{COMPARED_OFFSETS, Shared};
 use crate::domain::types::{BrokerId, TopicId, TopicPartition};
 use crate::kafka::cluster::{Cluster, Side, Topics};
 use crate::kafka::cursor::Cursor;
-use crate::kafka::reader::VisibleBatch;
+use crate::kafka::reader::{ReadError, TransientError, VisibleBatch};
 use crate::kafka::record_format::same;
 use crate::kafka::tail::proof_start;
 
@@ -37,12 +37,30 @@ pub struct Surplus {
 
 /// Why the end is unknown: a log cannot be read now.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{0}")]
-pub struct NoSurplus(String);
+#[error("{message}")]
+pub struct NoSurplus {
+    message: String,
+    /// The destination's log has no batch from this offset to its end.
+    hole_from: Option<i64>,
+}
+
+impl NoSurplus {
+    fn new(message: String) -> Self {
+        let hole_from = None;
+        Self { message, hole_from }
+    }
+}
 
 impl From<Unread> for NoSurplus {
     fn from(unread: Unread) -> Self {
-        Self(format!("{}: {}", unread.side, chain(&unread.error)))
+        let hole_from = match (unread.side, &unread.error) {
+            (Side::Destination, ReadError::Unavailable { position, last, .. }) => {
+                matches!(**last, TransientError::NoBatch { .. }).then_some(*position)
+            }
+            _ => None,
+        };
+        let message = format!("{}: {}", unread.side, chain(&unread.error));
+        Self { message, hole_from }
     }
 }
 
@@ -73,7 +91,12 @@ impl BothTopics<'_> {
     ) -> Result<Option<Surplus>, NoSurplus> {
         let sides = self.sides(partition, options);
         let logs = logs(&sides, shared).await?;
-        let surplus = search(&logs).await?;
+        let surplus = match search(&logs).await {
+            Err(error) if error.hole_from.is_some() && is_compacted(&sides).await? => {
+                return Box::pin(whole_log_with_hole(logs, error)).await.map(Some);
+            }
+            found => found?,
+        };
         if surplus.from >= surplus.end {
             return Ok(None);
         }
@@ -126,8 +149,8 @@ async fn logs(sides: &Sides, shared: Shared) -> Result<Uncompared<'_>, NoSurplus
     Ok(Uncompared {
         sides,
         shared,
-        source: source.map_err(NoSurplus)?,
-        destination: destination.map_err(NoSurplus)?,
+        source: source.map_err(NoSurplus::new)?,
+        destination: destination.map_err(NoSurplus::new)?,
     })
 }
 
@@ -210,6 +233,42 @@ async fn search(logs: &Uncompared<'_>) -> Result<Surplus, NoSurplus> {
     Ok(surplus)
 }
 
+/// The whole of a log that ends with a hole, because no reader gets to its end. The cleaner can remove the last batch that was to stay, in
+/// the moment before a cut.
+async fn whole_log_with_hole(
+    mut logs: Uncompared<'_>,
+    mut error: NoSurplus,
+) -> Result<Surplus, NoSurplus> {
+    let (start, end) = (logs.destination.log_start, logs.destination.high_watermark);
+    while let Some(readable) = error
+        .hole_from
+        .filter(|at| *at < logs.destination.high_watermark)
+    {
+        logs.destination.high_watermark = readable;
+        logs.destination.last_stable = logs.destination.last_stable.min(readable);
+        match search(&logs).await {
+            Ok(found) => {
+                let log = LogRange {
+                    start,
+                    end: readable,
+                };
+                return Ok(Surplus {
+                    end,
+                    own_from: if found.own_from < readable {
+                        found.own_from
+                    } else {
+                        end
+                    },
+                    is_cleaned: true,
+                    ..counted(logs.sides, log, start).await?
+                });
+            }
+            Err(earlier) => error = earlier,
+        }
+    }
+    Err(error)
+}
+
 /// True if a cluster compacts the topic.
 async fn is_compacted(sides: &Sides) -> Result<bool, NoSurplus> {
     let topics = [Arc::clone(&sides.partition.topic)];
@@ -218,7 +277,7 @@ async fn is_compacted(sides: &Sides) -> Result<bool, NoSurplus> {
         let requested = add_compacted(cluster, &topics, &sides.options, &mut compacted).await;
         requested.map_err(|error| {
             let side = cluster.side();
-            NoSurplus(format!(
+            NoSurplus::new(format!(
                 "the {side} does not say whether the topic is compacted: {error}"
             ))
         })?;
@@ -231,11 +290,11 @@ async fn replicas(sides: &Sides) -> Result<Vec<BrokerId>, NoSurplus> {
     let partition = &sides.partition;
     let topics = Topics::Named(vec![Arc::clone(&partition.topic)]);
     let metadata = sides.destination.refresh(topics).await;
-    let metadata = metadata.map_err(|error| NoSurplus(chain(&error).to_string()))?;
+    let metadata = metadata.map_err(|error| NoSurplus::new(chain(&error).to_string()))?;
     let topic = metadata.topics.get(&partition.topic);
     let found = topic.and_then(|topic| topic.partitions.get(&partition.partition));
     let replicas = found.map(|found| found.replicas.clone());
-    replicas.ok_or_else(|| NoSurplus(format!("the destination does not list {partition}")))
+    replicas.ok_or_else(|| NoSurplus::new(format!("the destination does not list {partition}")))
 }
 
 /// The highest offset up to `from` at which a cut of the destination's `log` leaves no transaction without its end. Looks back
