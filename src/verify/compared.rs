@@ -1,6 +1,7 @@
 //! Compares the batches of both logs as an alignment reads them. Must not read.
 
 use std::collections::VecDeque;
+use std::ops::Range;
 
 use crate::domain::append::is_of_truemirror;
 use crate::domain::partition::Hidden;
@@ -22,6 +23,13 @@ pub(super) fn may_be_compaction(failure: &AlignFailure) -> bool {
 
 const NO_RECORD: &str = "no record";
 
+/// True if a log has an aborted record or a client's control record at `offset`. Then its cleaner has removed no record there. A
+/// filler of truemirror can stand for a cleaned record.
+pub(super) fn never_had_record(batch: &VisibleBatch, offset: i64) -> bool {
+    let is_marker = batch.aborts.is_some() && !is_of_truemirror(batch.producer_id);
+    (batch.base_offset..batch.end_offset).contains(&offset) && (batch.is_aborted || is_marker)
+}
+
 /// A record of a compacted destination at an offset at which the source never had a record. Only a later equal record shows that both
 /// logs have the same origin there.
 #[derive(Debug)]
@@ -42,6 +50,8 @@ pub(super) struct Compared {
     shared: Shared,
     /// The offsets at which a stop wrote control records to the log that it ended, as far as they were read and not passed.
     of_stop: VecDeque<i64>,
+    /// The offsets of aborted records and clients' control records at the destination, as far as they were read and not passed.
+    never_had: VecDeque<Range<i64>>,
     /// The first such record behind the last equal record.
     unmatched: Option<Unmatched>,
     /// Both logs have an equal record.
@@ -59,6 +69,7 @@ impl Compared {
         Self {
             shared,
             of_stop: VecDeque::new(),
+            never_had: VecDeque::new(),
             unmatched: None,
             is_proved: false,
             destination: VecDeque::new(),
@@ -76,6 +87,10 @@ impl Compared {
         let producer_id = batch.producer_id;
         if !self.shared.from_destination {
             self.note_stop(&batch);
+        }
+        if never_had_record(&batch, batch.base_offset) {
+            self.never_had
+                .push_back(batch.base_offset..batch.end_offset);
         }
         let is_hidden = batch.transactional && batch.records.is_empty();
         if let Some(filled) = self.filled.as_mut().filter(|_| is_hidden) {
@@ -224,9 +239,14 @@ impl Compared {
         let theirs = destination.as_ref().map(|(record, _)| record);
         let offset = source.or(theirs)?.offset;
         while self.of_stop.pop_front_if(|at| *at < offset).is_some() {}
-        // No log had a record at the offset of its stop, so compaction does not explain its absence.
-        if self.of_stop.front() != Some(&offset) && self.comparer.compare(source, theirs).is_none()
-        {
+        while self.never_had.pop_front_if(|at| at.end <= offset).is_some() {}
+        // Compaction does not explain the absence of a record that a log never had, for example at the offset of its stop.
+        let never_had = self.of_stop.front() == Some(&offset)
+            || self
+                .never_had
+                .front()
+                .is_some_and(|at| at.contains(&offset));
+        if !never_had && self.comparer.compare(source, theirs).is_none() {
             match (source, destination) {
                 (Some(_), Some(_)) => (self.is_proved, self.unmatched) = (true, None),
                 (None, Some((record, producer_id))) => self.note_surplus(record, producer_id),
@@ -321,6 +341,15 @@ mod tests {
         assert_eq!(at(aborted(0)), Some(0));
         assert_eq!(at(control(0, CLIENT)), Some(0));
         assert_eq!(at(control(0, TRUEMIRROR)), Some(0));
+    }
+
+    #[test]
+    fn compaction_does_not_explain_an_abort_at_the_destination() {
+        let at = |destination| difference(Shared::default(), &[record(0, "a")], &[destination]);
+        assert_eq!(at(emptied(0)), None);
+        assert_eq!(at(control(0, TRUEMIRROR)), None);
+        assert_eq!(at(aborted(0)), Some(0));
+        assert_eq!(at(control(0, CLIENT)), Some(0));
     }
 
     #[test]

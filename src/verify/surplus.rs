@@ -5,18 +5,18 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use super::cleaned::{Beginning, lower};
+use super::compared::never_had_record;
 use super::pass::Unread;
 use super::report::LogRange;
 use super::sides::{Sides, ends_of};
 use super::uncompared::{Uncompared, is_replaced};
 use super::{Progress, VerifyOptions, add_compacted};
-use crate::domain::append::is_of_truemirror;
 use crate::domain::error_chain::chain;
 use crate::domain::records::align::{COMPARED_OFFSETS, Shared};
 use crate::domain::types::{BrokerId, TopicId, TopicPartition};
 use crate::kafka::cluster::{Cluster, Side, Topics};
 use crate::kafka::cursor::Cursor;
-use crate::kafka::reader::{ReadError, TransientError, VisibleBatch};
+use crate::kafka::reader::{ReadError, TransientError, VisibleBatch, VisibleReader};
 use crate::kafka::record_format::same;
 use crate::kafka::tail::proof_start;
 
@@ -364,11 +364,24 @@ async fn counted(sides: &Sides, log: LogRange, from: i64) -> Result<Surplus, Unr
     Ok(surplus)
 }
 
-/// True if the source has an aborted record or a client's control record at `offset`. Then its cleaner has removed no record there. A
-/// filler of truemirror can stand for a cleaned record.
-fn never_had_record(batch: &VisibleBatch, offset: i64) -> bool {
-    let is_marker = batch.aborts.is_some() && !is_of_truemirror(batch.producer_id);
-    (batch.base_offset..batch.end_offset).contains(&offset) && (batch.is_aborted || is_marker)
+/// The batches of a log, which are read only when the log lacks a record.
+struct Batches {
+    reader: VisibleReader,
+    current: Option<VisibleBatch>,
+}
+
+impl Batches {
+    /// See [`never_had_record`]. Offsets must come in order.
+    async fn never_had_record(&mut self, offset: i64) -> Result<bool, ReadError> {
+        let is_passed = |batch: &VisibleBatch| batch.end_offset <= offset;
+        while self.current.as_ref().is_none_or(is_passed)
+            && let Some(next) = self.reader.next().await?
+        {
+            self.current = Some(next);
+        }
+        let current = self.current.as_ref();
+        Ok(current.is_some_and(|batch| never_had_record(batch, offset)))
+    }
 }
 
 /// The place at which two logs part.
@@ -392,8 +405,12 @@ async fn fork(
     let log = |side, committed| Cursor::new(Some(sides.reader(side, range, committed).sparing()));
     let mut source = log(Side::Source, true);
     let mut destination = log(Side::Destination, committed);
-    // Is read only if the source lacks a record.
-    let (mut batches, mut batch) = (sides.reader(Side::Source, range, true).sparing(), None);
+    let batches = |side, committed| Batches {
+        reader: sides.reader(side, range, committed).sparing(),
+        current: None,
+    };
+    let mut source_batches = batches(Side::Source, true);
+    let mut destination_batches = batches(Side::Destination, committed);
     let (mut fork, mut is_proved) = (None, false);
     let last = loop {
         let theirs = source.offset().await.map_err(Unread::source)?;
@@ -406,17 +423,14 @@ async fn fork(
         // As in an alignment, only a later equal record shows that the source had such a record.
         let is_doubtful = theirs.is_none() && shared.is_behind_reverse_stop(offset);
         if compacted && theirs.is_none() {
-            while batch
-                .as_ref()
-                .is_none_or(|batch: &VisibleBatch| batch.end_offset <= offset)
-                && let Some(next) = batches.next().await.map_err(Unread::source)?
-            {
-                batch = Some(next);
+            let never_had = source_batches.never_had_record(offset).await;
+            if never_had.map_err(Unread::source)? {
+                break offset;
             }
-            if batch
-                .as_ref()
-                .is_some_and(|batch| never_had_record(batch, offset))
-            {
+        }
+        if compacted && ours.is_none() {
+            let never_had = destination_batches.never_had_record(offset).await;
+            if never_had.map_err(Unread::destination)? {
                 break offset;
             }
         }
