@@ -13,7 +13,7 @@ use super::actor::Job;
 use super::model::ReadModel;
 use crate::domain::access::acls::AclRule;
 use crate::domain::error_chain::chain;
-use crate::domain::shard::{Draft, Refusal, TopicChange};
+use crate::domain::shard::{Draft, Refusal, StopOptions, TopicChange};
 use crate::domain::state_topic::route;
 #[cfg(test)]
 use crate::domain::state_topic::values::StateRecord;
@@ -443,13 +443,12 @@ impl Handle {
         &self,
         mirror: Arc<str>,
         topics: Vec<(Arc<str>, Option<Addition>)>,
-        seen_offset: Option<i64>,
-        dry_run: bool,
+        options: StopOptions,
     ) -> Result<Vec<Result<(), Refusal>>, Unavailable> {
         self.decide(&mirror, move |draft, mirror| {
-            let each = topics.iter().map(|(topic, addition)| {
-                draft.stop_topic(mirror, topic, *addition, (seen_offset, dry_run))
-            });
+            let each = topics
+                .iter()
+                .map(|(topic, addition)| draft.stop_topic(mirror, topic, *addition, options));
             each.collect()
         })
         .await

@@ -319,8 +319,8 @@ impl ReadModel {
             .collect()
     }
 
-    /// True if the mirror does not begin with this new topic: all of its topics are stopped, and the pattern of a stopped topic selects the
-    /// new topic too. A topic with a pattern of its own is the next part of a migration.
+    /// True if the mirror does not begin with this new topic: `stop --all` has stopped its topics, and the pattern of such a topic selects
+    /// the new topic too. A topic with a pattern of its own is the next part of a migration.
     pub(crate) fn holds_back(
         &self,
         mirror: &Arc<str>,
@@ -333,7 +333,9 @@ impl ReadModel {
         }
         let topics = self.topics(mirror);
         let is_stopped = |known: &TopicValue| known.desired == DesiredState::Stopped;
-        topics.values().all(is_stopped) && topics.keys().any(|name| selects_together(name, topic))
+        let mut failed_over = topics.iter().filter(|(_, known)| known.stopped_with_all);
+        topics.values().all(is_stopped)
+            && failed_over.any(|(name, _)| selects_together(name, topic))
     }
 
     /// Another mirror that has the topic. Of two mirrors, the first one gets the topic; if both began together, the first name.

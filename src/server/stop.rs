@@ -13,6 +13,7 @@ use super::changes::{Failure, matcher, seen_offset, topic_result};
 use super::mirror_service::MirrorService;
 use crate::coordinator::messages::{refused, unavailable};
 use crate::domain::failover::additions::Listing;
+use crate::domain::shard::StopOptions;
 use crate::domain::state_topic::state::{DesiredState, PartitionState};
 use crate::domain::state_topic::values::{Addition, MirrorPartition};
 use crate::wire::mirror_rpc::{MirrorTopicResult, StopMirrorTopicsRequest};
@@ -115,9 +116,13 @@ impl MirrorService {
         topics: Vec<(Arc<str>, Option<Addition>)>,
     ) -> Result<Outcomes, Failure> {
         let names: Vec<Arc<str>> = topics.iter().map(|(name, _)| Arc::clone(name)).collect();
-        let (mirror, seen) = (Arc::clone(&request.mirror_name), seen_offset(request));
-        let states = &self.states;
-        let responses = states.stop_topics(mirror, topics, seen, request.dry_run);
+        let options = StopOptions {
+            seen_offset: seen_offset(request),
+            dry_run: request.dry_run,
+            is_for_all: request.patterns.iter().any(|pattern| &**pattern == ".*"),
+        };
+        let mirror = Arc::clone(&request.mirror_name);
+        let responses = self.states.stop_topics(mirror, topics, options);
         let responses = responses.await.map_err(unavailable)?.into_iter();
         let outcomes = responses.map(|response| response.map_err(|refusal| refused(&refusal)));
         Ok(names.into_iter().zip(outcomes).collect())

@@ -184,6 +184,8 @@ wire_struct! {
         3 => rescue_topic: Option<Arc<str>> [0..],
         /// The stop first copies new partitions (1) or the whole topic (2); 0: nothing.
         11 => stop_adds: i8 [0..],
+        /// The stop was for all topics of the mirror.
+        12 => stopped_with_all: bool [0..],
         /// The records in the rescue topic are not deleted or cut yet.
         4 => rescue_is_open: bool [0..],
         /// The number of partitions when the copy began; -1 if unknown.
@@ -399,6 +401,7 @@ fn encode_value(value: &StateValue) -> Result<Bytes, EncodeError> {
                 Some(Addition::Partitions) => 1,
                 Some(Addition::Topic) => 2,
             },
+            stopped_with_all: value.stopped_with_all,
             rescue_is_open: value.rescue_is_open,
             first_partitions: value.first_partitions.unwrap_or(-1),
         }
@@ -569,6 +572,7 @@ fn decode_value(type_id: i16, bytes: Bytes) -> Result<StateValue, StateRecordErr
                     2 => Some(Addition::Topic),
                     _ => None,
                 },
+                stopped_with_all: fields.stopped_with_all,
                 rescue_is_open: fields.rescue_is_open,
                 first_partitions: Some(fields.first_partitions).filter(|count| *count >= 0),
             })
@@ -696,6 +700,7 @@ mod tests {
                     recreating: Some(TopicId([2; 16])),
                     write_denied: true,
                     stop_adds: Some(Addition::Topic),
+                    stopped_with_all: true,
                     last_round_made: true,
                     rescue_topic: Some("to.diverged.20261222T101500Z".into()),
                     rescue_is_open: true,

@@ -16,6 +16,7 @@ use self::topics::topic_key;
 pub use draft::Draft;
 pub use partitions::{PartitionWrite, last_mirror};
 pub use refusal::Refusal;
+pub(crate) use stops::StopOptions;
 pub use topics::TopicChange;
 
 use std::collections::{BTreeMap, BTreeSet};

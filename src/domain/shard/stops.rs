@@ -6,6 +6,16 @@ use super::{Draft, Refusal, TopicChange};
 use crate::domain::state_topic::state::DesiredState;
 use crate::domain::state_topic::values::{Addition, TopicValue};
 
+/// The parts of a stop request that hold for each of its topics.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct StopOptions {
+    /// The offset of the state topic at which the sender has checked the request.
+    pub(crate) seen_offset: Option<i64>,
+    pub(crate) dry_run: bool,
+    /// The request is for all topics of the mirror.
+    pub(crate) is_for_all: bool,
+}
+
 impl Draft<'_> {
     /// Stops a topic. With [`Addition::Topic`] the topic needs no record yet. A paused topic gets no additions: its copy ends where it is.
     pub(crate) fn stop_topic(
@@ -13,7 +23,7 @@ impl Draft<'_> {
         mirror: &Arc<str>,
         topic: &Arc<str>,
         addition: Option<Addition>,
-        (seen_offset, dry_run): (Option<i64>, bool),
+        options: StopOptions,
     ) -> Result<(), Refusal> {
         let is_active = self.mirror(mirror).is_some_and(|mirror| !mirror.deleting);
         let (old, stop_adds) = match self.topic(mirror, topic) {
@@ -21,16 +31,17 @@ impl Draft<'_> {
                 (TopicValue::default(), addition)
             }
             known => {
-                self.would_change_topic(mirror, topic, TopicChange::Stop, seen_offset)?;
+                self.would_change_topic(mirror, topic, TopicChange::Stop, options.seen_offset)?;
                 let old = known.cloned().unwrap_or_default();
                 let addition = addition.filter(|_| old.is_copied());
                 (old, addition.map(|_| Addition::Partitions))
             }
         };
-        if !dry_run && old.desired != DesiredState::Stopped {
+        if !options.dry_run && old.desired != DesiredState::Stopped {
             let new = TopicValue {
                 desired: DesiredState::Stopped,
                 stop_adds,
+                stopped_with_all: options.is_for_all,
                 ..old
             };
             self.put_topic(mirror, topic, new);
@@ -70,7 +81,11 @@ mod tests {
     use super::*;
     use crate::domain::shard::Shard;
 
-    const NOW: (Option<i64>, bool) = (None, false);
+    const NOW: StopOptions = StopOptions {
+        seen_offset: None,
+        dry_run: false,
+        is_for_all: false,
+    };
 
     fn held() -> TopicValue {
         TopicValue {
@@ -88,7 +103,11 @@ mod tests {
             let unlisted = draft.stop_topic(&m, &t, None, NOW);
             assert_eq!(unlisted, Err(Refusal::UnknownTopic));
             let adds = Some(Addition::Topic);
-            draft.stop_topic(&m, &t, adds, (None, true)).unwrap();
+            let dry_run = StopOptions {
+                dry_run: true,
+                ..NOW
+            };
+            draft.stop_topic(&m, &t, adds, dry_run).unwrap();
             assert_eq!(draft.topic(&m, &t), None);
             draft.stop_topic(&m, &t, adds, NOW).unwrap();
             if is_copied {

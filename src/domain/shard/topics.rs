@@ -49,7 +49,7 @@ impl Draft<'_> {
         }
         self.update_topic(mirror, topic, |new| {
             new.desired = desired;
-            new.stop_adds = None;
+            (new.stop_adds, new.stopped_with_all) = (None, false);
         });
         Ok(true)
     }
@@ -111,6 +111,7 @@ impl Draft<'_> {
             state_epoch: old.map(|old| old.state_epoch).unwrap_or_default(),
             recreating: old.and_then(|old| old.recreating),
             stop_adds: old.and_then(|old| old.stop_adds),
+            stopped_with_all: old.is_some_and(|old| old.stopped_with_all),
             write_denied: old.is_some_and(|old| old.write_denied),
             rescue_topic: old.and_then(|old| old.rescue_topic.clone()),
             rescue_is_open: old.is_some_and(|old| old.rescue_is_open),

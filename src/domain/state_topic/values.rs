@@ -293,6 +293,8 @@ pub struct TopicValue {
     pub first_partitions: Option<i32>,
     /// The stop first copies what the source has added. No partition of the topic becomes STOPPED before.
     pub stop_adds: Option<Addition>,
+    /// `stop --all` has stopped the topic, so the whole mirror has failed over.
+    pub stopped_with_all: bool,
 }
 
 /// Partitions or a topic that the source added shortly before a stop.

@@ -127,14 +127,15 @@ async fn a_mirror_that_is_being_deleted_at_the_start_publishes_known_and_no_topi
 }
 
 #[tokio::test]
-async fn a_mirror_whose_topics_are_all_stopped_does_not_begin_with_a_new_topic() {
-    for (desired, begins) in [
-        (DesiredState::Mirroring, true),
-        (DesiredState::Stopped, false),
+async fn a_mirror_does_not_begin_with_a_new_topic_after_a_stop_of_all() {
+    for (desired, with_all, begins) in [
+        (DesiredState::Mirroring, false, true),
+        (DesiredState::Stopped, false, true),
+        (DesiredState::Stopped, true, false),
     ] {
         let mut record = begun();
         if let Some(StateValue::Topic(topic)) = &mut record.value {
-            topic.desired = desired;
+            (topic.desired, topic.stopped_with_all) = (desired, with_all);
         }
         let (mut reconciler, _shown) = reconciler_of_all(Handle::of_reader(vec![record]));
         listed(&mut reconciler, &["t", "new"], &["t"]);
