@@ -140,15 +140,20 @@ fn inherit(
     let mut changes = Vec::new();
     for (name, group) in &groups.found {
         for (topic, offsets) in by_topic(&group.offsets) {
-            let is_new = own_commits(records, &topic, name).is_none();
-            let Some(ends) = topics.get(&topic).filter(|_| is_new) else {
+            let Some(ends) = topics.get(&topic) else {
                 continue;
             };
-            let mut own = OwnCommits::inherited(offsets, ends);
-            // A share group also remembers acknowledged records behind its start offset. It forgets them when the offset is set.
-            if group.is_share {
-                own.limits.clone_from(ends);
-            }
+            // A known record is written again: the topic can have been inherited once more since, with the same ends.
+            let own = own_commits(records, &topic, name)
+                .cloned()
+                .unwrap_or_else(|| {
+                    let mut own = OwnCommits::inherited(offsets, ends);
+                    // A share group also remembers acknowledged records behind its start offset. It forgets them when the offset is set.
+                    if group.is_share {
+                        own.limits.clone_from(ends);
+                    }
+                    own
+                });
             changes.push((commits_key(&topic, name), Some(GroupValue::Commits(own))));
         }
     }
