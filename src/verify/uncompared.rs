@@ -22,17 +22,22 @@ pub(super) async fn is_replaced(
     removed: Range<i64>,
 ) -> Result<bool, Unread> {
     let stopped = shared.fact.filter(|_| shared.stopped_end().is_some());
-    let epoch = stopped.map_or(LeaderEpoch::NONE, |fact| fact.history.source_epoch);
-    if removed.is_empty() || epoch == LeaderEpoch::NONE {
+    let Some(stopped) = stopped.filter(|_| !removed.is_empty()) else {
         return Ok(false);
-    }
+    };
     let last = LogRange {
         start: removed.end.saturating_sub(1),
         end: removed.end,
     };
     let mut reader = sides.reader(Side::Source, last, false).sparing();
     let batch = reader.next().await.map_err(Unread::source)?;
-    Ok(batch.is_some_and(|batch| batch.leader_epoch > epoch))
+    Ok(
+        batch.is_some_and(|batch| match stopped.history.source_epoch {
+            // A round that ended in a gap has no epoch. Another mirror can have copied records into that gap since.
+            LeaderEpoch::NONE => is_of_truemirror(batch.producer_id),
+            epoch => batch.leader_epoch > epoch,
+        }),
+    )
 }
 
 /// Both logs, and their history.
