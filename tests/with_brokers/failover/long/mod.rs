@@ -13,12 +13,13 @@ use self::applications::{Applications, GROUPS, Memory, PARTITIONS, TOPIC};
 use crate::failback::rescue::rescue_topics;
 use crate::support::checker::read_all;
 use crate::support::daemon::{Daemon, config};
+use crate::support::ends::wait_for_same_end;
 use crate::support::groups::{commit, committed};
 use crate::support::kafka::{CONTROLLER_ID, ClusterOptions, ConfigOf, KafkaCluster};
 use crate::support::operate::{offline, operate, planned, text};
 use crate::support::poll_until;
 use crate::support::process::free_port;
-use crate::support::steps::{arrives, reconfigure};
+use crate::support::steps::reconfigure;
 
 /// A cluster, and the process that copies into it.
 struct Site {
@@ -100,6 +101,12 @@ impl Site {
             (place, found[3].parse().unwrap())
         });
         records.collect()
+    }
+
+    /// All records that a consumer with this isolation level sees, as text.
+    async fn records(&self, isolation: &'static str) -> BTreeSet<String> {
+        let lines = read_all(&self.kafka.direct_bootstrap(), TOPIC, isolation).await;
+        lines.into_iter().collect()
     }
 
     async fn rescued(&self) -> BTreeSet<usize> {
@@ -336,6 +343,7 @@ async fn six_failovers_lose_no_record_and_misplace_no_group() {
     };
     let (mut active, mut passive) = (&mut eu, &mut us);
     let mut applications = start(active);
+    let mut before_way_back = BTreeSet::new();
     for failover in 1..=6 {
         memory.progress().await;
         let is_planned = failover % 2 == 1;
@@ -365,6 +373,9 @@ async fn six_failovers_lose_no_record_and_misplace_no_group() {
             6 => Some(("\"recreate\"", "\"truncate\"")),
             _ => None,
         };
+        if failover == 6 {
+            before_way_back = passive.records("read_uncommitted").await;
+        }
         let done = go_back(active, passive, policy).await;
         // The last source can have died without a record that was not copied.
         if failover != 6 {
@@ -375,7 +386,16 @@ async fn six_failovers_lose_no_record_and_misplace_no_group() {
 
     let [producers, consumers] = applications;
     producers.end().await;
-    arrives(&active.kafka, &passive.kafka, &[TOPIC]).await;
+    let (from, to) = (
+        active.kafka.direct_bootstrap(),
+        passive.kafka.direct_bootstrap(),
+    );
+    wait_for_same_end(&from, &to, &[TOPIC]).await;
+    let committed = active.records("read_committed").await;
+    assert_eq!(passive.records("read_committed").await, committed);
+    // The old source keeps the aborted records of its own clients. truemirror adds none.
+    let aborted = &passive.records("read_uncommitted").await - &committed;
+    assert_eq!(&aborted - &before_way_back, BTreeSet::new());
     let kept: BTreeSet<usize> = active.log(TOPIC).await.into_values().collect();
     poll_until("the groups have read every record", async || {
         let read = memory.read.lock().unwrap();
