@@ -98,10 +98,12 @@ impl Topic {
                 && divergence(value).is_some_and(|found| found.differs_in(id))
                 && (is_wanted() || is_outdated())
         };
-        if !self.busy
-            && !self.failed_for_good()
-            && (context.is_recreating(name) || states.any(is_due))
-        {
+        let has_work = match self.failed_for_good() {
+            // A stop or a pause waits until the mark of the repair is withdrawn, also if the source has lost the topic.
+            true => context.is_recreating(name) && context.desired(name) != DesiredState::Mirroring,
+            false => context.is_recreating(name) || states.any(is_due),
+        };
+        if !self.busy && has_work {
             self.queue(Work::Recreate, effects);
         }
     }
