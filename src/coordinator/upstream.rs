@@ -1,36 +1,77 @@
 //! Reads in the source's state topic whether a source topic is a copy, and which of its configs are truemirror's own. Must not read the configs themselves.
 
 use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use tokio::time::timeout;
 
 use super::ReadModel;
 use crate::domain::topics::desired::{TopicIdentity, Wanted, sight};
-use crate::domain::types::TopicId;
+use crate::domain::types::{TopicId, TopicPartition};
+use crate::kafka::cluster::Cluster;
+use crate::kafka::group_offsets::logs;
+
+/// How long a reader of configs waits for the newest records of the source's state topic.
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The state topic of a mirror's source, once the source is known to have one. Clones share it.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Upstream(Arc<OnceLock<ReadModel>>);
+pub(crate) struct Upstream(Arc<OnceLock<SourceStateTopic>>);
+
+#[derive(Debug)]
+struct SourceStateTopic {
+    name: Arc<str>,
+    model: ReadModel,
+}
 
 impl Upstream {
-    pub(crate) fn set(&self, model: &ReadModel) {
-        self.0.get_or_init(|| model.clone());
+    pub(crate) fn set(&self, name: &str, model: &ReadModel) {
+        let (name, model) = (name.into(), model.clone());
+        self.0.get_or_init(|| SourceStateTopic { name, model });
+    }
+
+    fn model(&self) -> Option<&ReadModel> {
+        self.0.get().map(|topic| &topic.model)
+    }
+
+    /// Waits until the model has the records that the state topic has now, at most for [`CATCH_UP_TIMEOUT`]. A source that dies meanwhile
+    /// ends the wait too, so the caller must reach the source again before it records a config.
+    pub(crate) async fn catch_up(&self, source: &Cluster) {
+        let Some(SourceStateTopic { name, model }) =
+            self.0.get().filter(|topic| topic.model.is_loaded())
+        else {
+            return;
+        };
+        let reading = async {
+            let mut changes = model.watch();
+            let partitions = (0..model.partitions()).map(|index| TopicPartition::new(name, index));
+            let (logs, _) = logs(source, partitions, CATCH_UP_TIMEOUT).await;
+            let is_behind = || {
+                logs.iter()
+                    .any(|(name, log)| model.end(name.partition) < *log.end())
+            };
+            while is_behind() && changes.changed().await.is_ok() {}
+        };
+        timeout(CATCH_UP_TIMEOUT, reading).await.ok();
     }
 
     /// See [`ReadModel::has_copied_into`].
     pub(crate) fn has_copied_into(&self, topic: &Arc<str>, topic_id: TopicId) -> bool {
-        (self.0.get()).is_some_and(|model| model.has_copied_into(topic, topic_id))
+        self.model()
+            .is_some_and(|model| model.has_copied_into(topic, topic_id))
     }
 
     /// A number that changes with the content.
     pub(crate) fn version(&self) -> Option<u64> {
-        self.0.get().map(|model| *model.watch().borrow())
+        self.model().map(|model| *model.watch().borrow())
     }
 
     /// The owner's values of the configs that a mirror into the source holds for this topic; empty if no mirror holds it.
     ///
-    /// A mirror records these values before it holds a topic, and removes them after it has restored the topic. So call this before and
-    /// after reading the topic's configs, and use both results.
+    /// A mirror records these values before it holds a topic, and removes them after it has restored the topic. So call this before
+    /// reading the topic's configs, and again after that and [`Self::catch_up`]. Use both results.
     pub(crate) fn restored(&self, topic: &Arc<str>, topic_id: TopicId) -> Vec<Wanted> {
-        let Some(model) = self.0.get() else {
+        let Some(model) = self.model() else {
             return Vec::new();
         };
         let mirrors = model.mirrors().into_keys();

@@ -339,6 +339,7 @@ impl Job {
             );
             let mut there = self.readable(Side::Source, there?, &mut due);
             let mut here = self.readable(Side::Destination, here?, &mut due);
+            upstream.catch_up(&self.context.source).await;
             for (topic, before) in names.iter().zip(before) {
                 if let (Some(there), Some(here), Some(known)) =
                     (there.remove(topic), here.remove(topic), held.get(topic))

@@ -105,7 +105,7 @@ pub(in crate::cli) async fn plan_topics(
     );
     let upstream = Upstream::default();
     if let Ok(states) = state::read(&pair.config.state, pair.source).await {
-        upstream.set(&states);
+        upstream.set(&pair.config.state.topic, &states);
     }
     let source = source.into_iter().map(|(name, configs)| {
         let restored = upstream.restored(&name, pair.source.metadata.topic_id(&name));

@@ -130,6 +130,7 @@ pub(super) async fn source_configs(
     let before = restored();
     let connection = context.source.any(Lane::Control).await?;
     let found = describe(&connection, topic, context.request_timeout).await?;
+    context.upstream.catch_up(&context.source).await;
     let found = found.map(|found| SourceTopic::new(found, &[before, restored()].concat()));
     found.map_err(|refusal| describe_refused(Side::Source, topic, refusal))
 }

@@ -59,7 +59,7 @@ impl SourceStates {
             Event::SourceStatesClosed
         }));
         effects.push(next_change(model.watch()));
-        context.upstream.set(&model);
+        context.upstream.set(name, &model);
         self.0 = Some((model, Instant::now()));
         true
     }
