@@ -210,7 +210,11 @@ impl OwnRound {
             }
         });
         History {
-            copied_end: last.copied_end.min(log_end),
+            // A truncation can have cut the log below the recorded end of the copy.
+            copied_end: last
+                .copied_end
+                .min(self.end_before_stop.unwrap_or(log_end))
+                .min(log_end),
             log_end: Some(log_end),
             ..last
         }
@@ -349,6 +353,11 @@ mod tests {
                 history(2, 10, 90, Some(91)),
             ),
             (Some(recorded), false, history(2, 10, 20, Some(91))),
+            (
+                Some(history(2, 10, 95, None)),
+                false,
+                history(2, 10, 90, Some(91)),
+            ),
             (None, false, nothing),
         ] {
             let mut own = OwnRound::default();
