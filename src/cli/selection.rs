@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use crate::config::NamePatterns;
+use crate::wire::mirror_rpc::ALL_TOPICS;
 
 /// Checks the value of one `--topics`.
 pub(super) fn topic_list(text: &str) -> Result<String, String> {
@@ -63,7 +64,7 @@ impl Selection {
             }
         }
         if all {
-            selection.patterns.push(EVERY).ok();
+            selection.patterns.push(ALL_TOPICS).ok();
         }
         selection
     }
@@ -96,9 +97,6 @@ impl Selection {
         quoted.join(", ")
     }
 }
-
-/// The pattern of `--all`.
-const EVERY: &str = ".*";
 
 #[cfg(test)]
 mod tests {

@@ -210,7 +210,11 @@ impl MirrorService {
     }
 
     /// The new topics among `topics` that the mirror does not begin with, because all of its topics are stopped.
-    async fn held_back(&self, mirror: &Arc<str>, topics: &[Arc<str>]) -> Vec<Arc<str>> {
+    async fn held_back(
+        &self,
+        mirror: &Arc<str>,
+        topics: &[Arc<str>],
+    ) -> Result<Vec<Arc<str>>, Failure> {
         let model = self.states.model();
         let filter = self
             .configured(mirror)
@@ -221,17 +225,20 @@ impl MirrorService {
         new.retain(|topic| {
             model.holds_back(mirror, topic, together) && !self.is_given_up(mirror, topic)
         });
-        if new.is_empty() {
-            return new;
-        }
         // A typing error must not leave a record.
-        let listing = self.sources.as_ref().and_then(|all| all.list(mirror));
-        if let Some(listing) = listing
-            && let Listing::Topics(listed) = listing.await
+        if let Some(first) = new.first()
+            && let Some(listing) = self.sources.as_ref().and_then(|all| all.list(mirror))
         {
+            let Listing::Topics(listed) = listing.await else {
+                let message = format!(
+                    "topic {first} is new to mirror {mirror}, and the source does not list its topics now; nothing was started; repeat the \
+                     command when the source answers"
+                );
+                return Err(failure(ErrorCode::BROKER_NOT_AVAILABLE, message));
+            };
             new.retain(|topic| listed.contains_key(topic));
         }
-        new
+        Ok(new)
     }
 
     pub(super) async fn start(
@@ -266,7 +273,7 @@ impl MirrorService {
             let is_given_up = |topic: &&Arc<str>| self.is_given_up(&mirror, topic);
             let mut given_up: Vec<Arc<str>> =
                 to_change.iter().filter(is_given_up).cloned().collect();
-            given_up.extend(self.held_back(&mirror, &to_change).await);
+            given_up.extend(self.held_back(&mirror, &to_change).await?);
             let mut changed = self.change(&request, to_change, TopicChange::Start).await?;
             for one in &mut changed {
                 // The mirror begins with the topic as soon as the source has it.

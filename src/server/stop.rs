@@ -16,7 +16,7 @@ use crate::domain::failover::additions::Listing;
 use crate::domain::shard::StopOptions;
 use crate::domain::state_topic::state::{DesiredState, PartitionState};
 use crate::domain::state_topic::values::{Addition, MirrorPartition};
-use crate::wire::mirror_rpc::{MirrorTopicResult, StopMirrorTopicsRequest};
+use crate::wire::mirror_rpc::{ALL_TOPICS, MirrorTopicResult, StopMirrorTopicsRequest};
 
 /// The stop of recorded topics waits this long for the listing. After that the stop begins, and the mirror's coordinator goes on listing.
 const LISTING_WAIT: Duration = Duration::from_millis(500);
@@ -119,7 +119,10 @@ impl MirrorService {
         let options = StopOptions {
             seen_offset: seen_offset(request),
             dry_run: request.dry_run,
-            is_for_all: request.patterns.iter().any(|pattern| &**pattern == ".*"),
+            is_for_all: request
+                .patterns
+                .iter()
+                .any(|pattern| &**pattern == ALL_TOPICS),
         };
         let mirror = Arc::clone(&request.mirror_name);
         let responses = self.states.stop_topics(mirror, topics, options);

@@ -9,6 +9,9 @@ use crate::domain::types::TopicId;
 use crate::wire::error_code::ErrorCode;
 use crate::wire::schema::{wire_api, wire_struct};
 
+/// The pattern that `--all` sends.
+pub(crate) const ALL_TOPICS: &str = ".*";
+
 wire_struct! {
     /// An element: the topics to start.
     pub struct StartMirrorTopic {
