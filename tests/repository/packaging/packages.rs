@@ -146,6 +146,16 @@ fn the_service_starts_what_is_installed(tree: &Path) {
     let program = start.unwrap().split(' ').next().unwrap();
     assert!(tree.join(program).is_file(), "{program}");
     assert!(!unit.contains("target/release"), "{unit}");
+    // A minimal Debian has no /bin/kill.
+    assert!(unit.contains("\nExecReload=/bin/kill "), "{unit}");
+    let control = fs::read_to_string(tree.join("DEBIAN/control")).unwrap();
+    let depends = control
+        .lines()
+        .find_map(|line| line.strip_prefix("Depends: "));
+    assert!(
+        depends.unwrap().split(", ").any(|name| name == "procps"),
+        "{control}"
+    );
 }
 
 fn the_list_names_what_is_inside(listed: &[u8]) {

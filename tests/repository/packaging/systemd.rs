@@ -1,5 +1,6 @@
 //! The systemd unit: its restrictions and its command. Needs `systemd-analyze`, but no running systemd.
 
+use std::collections::BTreeSet;
 use std::fs;
 use std::path::PathBuf;
 use std::process::Command;
@@ -80,6 +81,56 @@ fn it_starts_the_daemon_and_not_again_where_that_does_not_help() {
         only("RestartPreventExitStatus"),
         format!("{} {}", exit::USAGE, exit::BAD_CONFIG)
     );
+}
+
+/// The system calls of a name in a filter: of a group such as `@ipc`, or the call itself.
+fn system_calls(name: &str) -> Vec<String> {
+    if !name.starts_with('@') {
+        return vec![name.to_owned()];
+    }
+    let output = Command::new("systemd-analyze")
+        .args(["syscall-filter", "--no-pager", name])
+        .env("SYSTEMD_COLORS", "0")
+        .output()
+        .expect("systemd-analyze is not on the PATH; tests/run installs it");
+    assert!(output.status.success(), "{output:#?}");
+    let text = String::from_utf8(output.stdout).unwrap();
+    let members = text.lines().skip(1).map(str::trim);
+    members
+        .filter(|line| !line.is_empty() && !line.starts_with('#'))
+        .flat_map(system_calls)
+        .collect()
+}
+
+#[test]
+fn the_filter_of_system_calls_lets_a_token_command_run() {
+    let mut allowed = BTreeSet::new();
+    let settings = settings();
+    // systemd applies the lines in their order.
+    for (_, filter) in settings
+        .iter()
+        .filter(|(name, _)| name == "SystemCallFilter")
+    {
+        for call in filter
+            .trim_start_matches('~')
+            .split(' ')
+            .flat_map(system_calls)
+        {
+            if filter.starts_with('~') {
+                allowed.remove(&call);
+            } else {
+                allowed.insert(call);
+            }
+        }
+    }
+    let needed =
+        "pipe pipe2 socketpair clone clone3 vfork dup2 dup3 execve pidfd_open waitid wait4 kill";
+    for call in needed.split(' ') {
+        assert!(allowed.contains(call), "{call} is denied");
+    }
+    for call in ["shmget", "process_vm_readv", "memfd_create", "setuid"] {
+        assert!(!allowed.contains(call), "{call} is allowed");
+    }
 }
 
 /// systemd rates the exposure of a unit from 0 (best) to 10. Needs version 250 or later.
