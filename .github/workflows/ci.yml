@@ -27,4 +27,8 @@ jobs:
           persist-credentials: false
       - name: Let root use the clone of the runner's user
         run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
+      # The tests install Helm and Docker Compose with it.
+      - uses: mamba-org/setup-micromamba@v2
+        with:
+          init-shell: none
       - run: .ci/run
