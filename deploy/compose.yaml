@@ -9,7 +9,7 @@
 #   docker compose -f deploy/compose.yaml exec truemirror truemirror describe
 #   docker compose -f deploy/compose.yaml down
 #
-# For a look only: nothing here has a password, and "down" deletes all records.
+# Needs Compose 2.23.1 or later. For a look only: nothing here has a password, and "down" deletes all records.
 name: truemirror
 
 x-kafka: &kafka
@@ -69,9 +69,9 @@ services:
     read_only: true
     cap_drop: [ALL]
     ports: ["127.0.0.1:9495:9495"]
-    configs:
-      - source: truemirror
-        target: /etc/truemirror/truemirror.toml
+    # Not an inline config: Compose copies those into the container, and refuses that for a read-only service.
+    volumes:
+      - ./compose:/etc/truemirror:ro
 
   prometheus:
     image: prom/prometheus:v3.5.0
@@ -100,26 +100,6 @@ services:
       - ./grafana:/boards:ro
 
 configs:
-  truemirror:
-    content: |
-      [destination]
-      bootstrap_servers = ["destination:9092"]
-
-      [http]                # the port is published on this computer only
-      bind = "0.0.0.0:9495"
-      insecure = true
-
-      [[mirror]]
-      name = "source-to-destination"
-      metadata_refresh_interval = "5s"
-
-      [mirror.source]
-      bootstrap_servers = ["source:9092"]
-
-      [mirror.topics]
-      include = ["orders"]
-      on_unselected = "keep"
-
   prometheus:
     content: |
       global:

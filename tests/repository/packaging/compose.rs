@@ -1,77 +1,57 @@
-//! The Compose file: that Compose knows its keys, that what it mounts is there, and that the programs find each other. Must not need a
+//! The Compose file: that Compose accepts it, that what it mounts is there, and that the programs find each other. Must not need a
 //! container engine.
 
-use std::collections::BTreeMap;
-use std::path::{Path, PathBuf};
+use std::fs;
+use std::path::Path;
+use std::process::Command;
 
 use regex::Regex;
-use serde::Deserialize;
-use serde_json::Value;
+use serde_json::{Value, json};
+use truemirror::cli::DEFAULT_CONFIG;
 use truemirror::config::Config;
 
-/// The keys of Compose that the file uses, as strict about others as Compose is.
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct Compose {
-    name: String,
-    services: BTreeMap<String, Service>,
-    configs: BTreeMap<String, Content>,
-    #[serde(rename = "x-kafka")]
-    _kafka: Value,
-    #[serde(rename = "x-broker")]
-    _broker: Value,
+fn root() -> &'static Path {
+    Path::new(env!("CARGO_MANIFEST_DIR"))
 }
 
-#[derive(Default, Deserialize)]
-#[serde(deny_unknown_fields, default)]
-struct Service {
-    build: Option<String>,
-    image: String,
-    restart: Option<String>,
-    depends_on: Vec<String>,
-    environment: BTreeMap<String, Value>,
-    command: Vec<String>,
-    read_only: bool,
-    cap_drop: Vec<String>,
-    ports: Vec<String>,
-    configs: Vec<Mount>,
-    volumes: Vec<String>,
+/// The file as `docker compose config` resolves it, without a warning.
+fn compose() -> Value {
+    let empty = tempfile::tempdir().unwrap();
+    let no_engine = format!("unix://{}/engine", empty.path().display());
+    let output = Command::new(root().join("tests/deploy/tool"))
+        .args(["compose", "--file", "deploy/compose.yaml"])
+        .args(["config", "--format", "json"])
+        .current_dir(root())
+        .env("DOCKER_HOST", no_engine)
+        .output()
+        .unwrap();
+    let errors = String::from_utf8_lossy(&output.stderr);
+    assert!(output.status.success(), "{errors}");
+    assert!(!errors.contains("level=warning"), "{errors}");
+    serde_json::from_slice(&output.stdout).unwrap()
 }
 
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct Mount {
-    source: String,
-    target: String,
+/// The items of a list that can be missing.
+fn items(list: &Value) -> &[Value] {
+    list.as_array().map_or(&[], Vec::as_slice)
 }
 
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct Content {
-    content: String,
-}
-
-fn directory() -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("deploy")
-}
-
-fn compose() -> Compose {
-    let text = std::fs::read_to_string(directory().join("compose.yaml")).unwrap();
-    serde_saphyr::from_str(&text).unwrap()
+fn text(value: &Value) -> &str {
+    value.as_str().unwrap()
 }
 
 #[test]
 fn images_have_versions_and_all_that_is_mounted_is_there() {
     let compose = compose();
-    assert_eq!(compose.name, "truemirror");
-    let page = std::fs::read_to_string(directory().join("../docs/permissions.md")).unwrap();
+    assert_eq!(compose["name"], "truemirror");
+    let page = fs::read_to_string(root().join("docs/permissions.md")).unwrap();
     let tested = page.lines().find(|line| line.starts_with("| tested |"));
     let version = Regex::new(r"^v?[0-9]+\.[0-9]+\.[0-9]+$").unwrap();
-    for (name, service) in &compose.services {
-        match (&service.build, service.image.split_once(':')) {
+    for (name, service) in compose["services"].as_object().unwrap() {
+        let context = service["build"]["context"].as_str();
+        match (context, text(&service["image"]).split_once(':')) {
             (Some(context), None) => {
-                let context = directory().join(context);
-                assert!(context.join("Dockerfile").is_file(), "{name}");
+                assert!(Path::new(context).join("Dockerfile").is_file(), "{name}");
             }
             (None, Some((image, tag))) => {
                 assert!(version.is_match(tag), "{name}: {tag}");
@@ -80,33 +60,48 @@ fn images_have_versions_and_all_that_is_mounted_is_there() {
             }
             other => panic!("{name}: {other:?}"),
         }
-        for needed in &service.depends_on {
-            assert!(compose.services.contains_key(needed), "{name}: {needed}");
-        }
-        for port in &service.ports {
+        for port in items(&service["ports"]) {
             // Nobody else may look: there is no password.
-            assert!(port.starts_with("127.0.0.1:"), "{name}: {port}");
+            assert_eq!(port["host_ip"], "127.0.0.1", "{name}");
         }
-        for mount in &service.configs {
-            assert!(compose.configs.contains_key(&mount.source), "{name}");
-            assert!(mount.target.starts_with("/etc/"), "{name}");
+        for mount in items(&service["configs"]) {
+            assert!(text(&mount["target"]).starts_with("/etc/"), "{name}");
         }
-        for volume in &service.volumes {
-            let (source, target) = volume.split_once(':').unwrap();
-            assert!(directory().join(source).exists(), "{name}: {source}");
-            assert!(target.ends_with(":ro"), "{name}: {target}");
+        for volume in items(&service["volumes"]) {
+            let source = Path::new(text(&volume["source"]));
+            assert!(source.exists(), "{name}: {volume}");
+            assert_eq!(volume["read_only"], true, "{name}: {volume}");
         }
-        assert!(service.restart.is_some() || !service.command.is_empty());
+        assert_eq!(service["restart"], "unless-stopped", "{name}");
     }
-    let own = &compose.services["truemirror"];
-    assert!(own.read_only && own.cap_drop == ["ALL"]);
+    let own = &compose["services"]["truemirror"];
+    assert_eq!(own["read_only"], true);
+    assert_eq!(own["cap_drop"], json!(["ALL"]));
+}
+
+/// Compose checks this rule only when it creates a container: `injectFileReferences` in its `pkg/compose/secrets.go`.
+#[test]
+fn a_read_only_service_gets_configs_and_secrets_only_from_files() {
+    let compose = compose();
+    let services = compose["services"].as_object().unwrap().iter();
+    for (name, service) in services.filter(|(_, service)| service["read_only"] == true) {
+        for kind in ["configs", "secrets"] {
+            for mount in items(&service[kind]) {
+                let source = &compose[kind][text(&mount["source"])];
+                assert!(source["file"].is_string(), "{name}: {source}");
+            }
+        }
+    }
 }
 
 #[test]
 fn the_programs_find_each_other() {
     let compose = compose();
-    let text = &compose.configs["truemirror"].content;
-    let config = Config::parse("compose.yaml", text).unwrap_or_else(|faults| panic!("{faults}"));
+    let services = &compose["services"];
+    let volume = &services["truemirror"]["volumes"][0];
+    let inside = Path::new(DEFAULT_CONFIG).strip_prefix(text(&volume["target"]));
+    let file = Path::new(text(&volume["source"])).join(inside.unwrap());
+    let config = Config::load(&file).unwrap_or_else(|faults| panic!("{faults}"));
     let mirror = &config.mirrors[0];
     let sides = [
         ("source", &mirror.source.bootstrap_servers),
@@ -114,41 +109,31 @@ fn the_programs_find_each_other() {
     ];
     let mut ids = Vec::new();
     for (name, servers) in sides {
-        let environment = &compose.services[name].environment;
+        let environment = &services[name]["environment"];
         let advertised = format!("PLAINTEXT://{}", servers[0]);
         assert_eq!(environment["KAFKA_ADVERTISED_LISTENERS"], advertised);
         // Anchors bring the rest.
         assert_eq!(environment["KAFKA_PROCESS_ROLES"], "broker,controller");
-        ids.push(environment["CLUSTER_ID"].as_str().unwrap());
+        ids.push(text(&environment["CLUSTER_ID"]));
     }
     assert_ne!(ids[0], ids[1]);
     assert!(ids.iter().all(|id| id.len() == 22), "{ids:?}");
-    let producer = &compose.services["producer"].command;
-    assert!(
-        producer
-            .iter()
-            .any(|word| mirror.topics.filter.matches(word))
-    );
+    let mut producer = items(&services["producer"]["command"]).iter();
+    assert!(producer.any(|word| mirror.topics.filter.matches(text(word))));
 
     let content = |name: &str| -> Value {
-        let text = &compose.configs[name].content;
-        serde_saphyr::from_str(text).unwrap()
+        serde_saphyr::from_str(text(&compose["configs"][name]["content"])).unwrap()
     };
     let port = config.http.bind.port();
     let scraped = &content("prometheus")["scrape_configs"][0]["static_configs"][0]["targets"][0];
     assert_eq!(*scraped, format!("truemirror:{port}"));
-    assert!(compose.services["truemirror"].ports[0].ends_with(&format!(":{port}")));
+    assert_eq!(services["truemirror"]["ports"][0]["target"], port);
     let source = &content("datasource")["datasources"][0]["url"];
     assert_eq!(*source, "http://prometheus:9090");
     let boards = content("boards")["providers"][0]["options"]["path"].clone();
-    let grafana = &compose.services["grafana"];
-    let home = grafana.environment["GF_DASHBOARDS_DEFAULT_HOME_DASHBOARD_PATH"].as_str();
-    let home = Path::new(home.unwrap());
+    let home = &services["grafana"]["environment"]["GF_DASHBOARDS_DEFAULT_HOME_DASHBOARD_PATH"];
+    let home = Path::new(text(home));
     assert_eq!(home.parent(), boards.as_str().map(Path::new));
-    assert!(
-        directory()
-            .join("grafana")
-            .join(home.file_name().unwrap())
-            .is_file()
-    );
+    let board = home.file_name().unwrap();
+    assert!(root().join("deploy/grafana").join(board).is_file());
 }
