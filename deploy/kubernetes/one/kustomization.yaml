@@ -12,6 +12,7 @@ configMapGenerator:
 generatorOptions:
   # The same name after a change: truemirror reads the file again, and no pod restarts.
   disableNameSuffixHash: true
+# Build the image from the Dockerfile, and name your registry.
 images:
   - name: truemirror
     newName: registry.example.org/truemirror

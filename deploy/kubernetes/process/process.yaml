@@ -1,4 +1,5 @@
-# One process of truemirror. It keeps nothing on disk: its state is at the destination.
+# Written by deploy/kubernetes/render from deploy/helm. Make your changes in a copy.
+# A process of truemirror keeps nothing on disk: its state is at the destination.
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -9,6 +10,7 @@ spec:
   # Gives the pod a name that the other processes can resolve.
   serviceName: truemirror
   replicas: 1
+  podManagementPolicy: OrderedReady
   selector:
     matchLabels:
       app.kubernetes.io/name: truemirror
@@ -24,17 +26,15 @@ spec:
       # A normal stop takes less than 10 s.
       terminationGracePeriodSeconds: 15
       securityContext:
+        fsGroup: 65532
+        runAsGroup: 65532
         runAsNonRoot: true
         runAsUser: 65532
-        runAsGroup: 65532
-        # Lets the process read the secrets.
-        fsGroup: 65532
         seccompProfile:
           type: RuntimeDefault
       containers:
         - name: truemirror
-          # Build it from the Dockerfile, and name your registry under images in your kustomization.yaml.
-          image: truemirror:0.2.0
+          image: "truemirror:0.2.0"
           args: [run]
           ports:
             - name: listener
@@ -46,13 +46,12 @@ spec:
             readOnlyRootFilesystem: true
             capabilities:
               drop: [ALL]
-          # limits.memory (48 MiB) bounds the records in flight. Connections, topics and groups need the rest.
           resources:
+            limits:
+              memory: 512Mi
             requests:
               cpu: 250m
               memory: 128Mi
-            limits:
-              memory: 512Mi
           startupProbe:
             httpGet:
               path: /livez

@@ -4,4 +4,5 @@ resources:
   - service.yaml
   - disruption.yaml
   - network.yaml
+  # Without the Prometheus operator, remove this line.
   - monitor.yaml

@@ -1,4 +1,5 @@
-# For the Prometheus operator. Without it, remove this file from kustomization.yaml.
+# Written by deploy/kubernetes/render from deploy/helm. Make your changes in a copy.
+# Needs the Prometheus operator.
 apiVersion: monitoring.coreos.com/v1
 kind: ServiceMonitor
 metadata:

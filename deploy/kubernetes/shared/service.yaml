@@ -1,3 +1,4 @@
+# Written by deploy/kubernetes/render from deploy/helm. Make your changes in a copy.
 # The names of the processes. They call each other directly, and each needs its name before it is ready.
 apiVersion: v1
 kind: Service

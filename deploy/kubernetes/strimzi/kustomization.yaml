@@ -4,7 +4,7 @@
 #   kubectl apply -k deploy/kubernetes/strimzi                     # in that of the destination
 #
 # The source is a Strimzi cluster named "eu". Copy its certificates to the destination as the Secret truemirror-source, with ca.crt of the
-# Secret eu-cluster-ca-cert, and user.crt and user.key of the Secret truemirror. docs/install.md#kubernetes has the commands.
+# Secret eu-cluster-ca-cert, and user.crt and user.key of the Secret truemirror. docs/install.md#strimzi has the commands.
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 namespace: kafka
@@ -22,6 +22,7 @@ configMapGenerator:
 generatorOptions:
   # The same name after a change: truemirror reads the file again, and no pod restarts.
   disableNameSuffixHash: true
+# Build the image from the Dockerfile, and name your registry.
 images:
   - name: truemirror
     newName: registry.example.org/truemirror

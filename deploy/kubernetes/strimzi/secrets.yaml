@@ -1,3 +1,4 @@
+# Written by deploy/kubernetes/render from deploy/helm. Make your changes in a copy.
 # Adds the certificates of both clusters to each process. The operators renew them, and truemirror reads changed files.
 apiVersion: apps/v1
 kind: StatefulSet
@@ -15,21 +16,28 @@ spec:
             - name: source
               mountPath: /etc/truemirror-source
               readOnly: true
+            # Not a file of its own (subPath): truemirror would never see a change.
+            - name: configuration
+              mountPath: /etc/truemirror
+              readOnly: true
       volumes:
         - name: destination
           projected:
             defaultMode: 0440
             sources:
               - secret:
-                  name: us-cluster-ca-cert
+                  name: "us-cluster-ca-cert"
                   items:
-                    - {key: ca.crt, path: ca.crt}
+                    - {key: "ca.crt", path: "ca.crt"}
               - secret:
-                  name: truemirror
+                  name: "truemirror"
                   items:
-                    - {key: user.crt, path: user.crt}
-                    - {key: user.key, path: user.key}
+                    - {key: "user.crt", path: "user.crt"}
+                    - {key: "user.key", path: "user.key"}
         - name: source
           secret:
-            secretName: truemirror-source
+            secretName: "truemirror-source"
             defaultMode: 0440
+        - name: configuration
+          configMap:
+            name: truemirror

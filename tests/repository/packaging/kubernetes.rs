@@ -13,7 +13,7 @@ use truemirror::config::{Config, Security};
 
 const SETS: [&str; 3] = ["one", "strimzi", "strimzi/source"];
 
-fn root() -> &'static Path {
+pub(super) fn root() -> &'static Path {
     Path::new(env!("CARGO_MANIFEST_DIR"))
 }
 
@@ -26,11 +26,15 @@ fn run(program: &Path, arguments: &[&str], packages: &Path) -> String {
     String::from_utf8(output.stdout).unwrap()
 }
 
-/// A set of manifests as kustomize renders it. The API's schemas accept all of its own kinds.
-fn rendered(set: &str) -> Vec<Value> {
+/// A set of manifests of `deploy/kubernetes`.
+pub(super) fn rendered(set: &str) -> Vec<Value> {
+    kustomized(&root().join("deploy/kubernetes").join(set))
+}
+
+/// A directory as kustomize renders it. The API's schemas accept all of its own kinds.
+pub(super) fn kustomized(directory: &Path) -> Vec<Value> {
     let packages = run(&root().join("tests/deploy/kubernetes-tools"), &[], root());
     let packages = PathBuf::from(packages.trim());
-    let directory = root().join("deploy/kubernetes").join(set);
     let kubectl = packages.join("bin/kubectl");
     let text = run(
         &kubectl,
@@ -49,7 +53,7 @@ fn rendered(set: &str) -> Vec<Value> {
 }
 
 /// The resources of a kind.
-fn of_kind<'v>(all: &'v [Value], kind: &str) -> Vec<&'v Value> {
+pub(super) fn of_kind<'v>(all: &'v [Value], kind: &str) -> Vec<&'v Value> {
     all.iter().filter(|one| one["kind"] == kind).collect()
 }
 
@@ -59,7 +63,7 @@ fn texts(list: &Value) -> BTreeSet<&str> {
 }
 
 /// The configuration that the processes of a set share.
-fn configuration(all: &[Value]) -> Config {
+pub(super) fn configuration(all: &[Value]) -> Config {
     let text = of_kind(all, "ConfigMap")[0]["data"]["truemirror.toml"].as_str();
     Config::parse("truemirror.toml", text.unwrap()).unwrap_or_else(|faults| panic!("{faults}"))
 }

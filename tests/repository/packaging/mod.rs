@@ -2,6 +2,7 @@
 
 mod compose;
 mod dockerfile;
+mod helm;
 mod kubernetes;
 mod packages;
 mod systemd;

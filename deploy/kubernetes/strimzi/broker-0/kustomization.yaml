@@ -1,4 +1,5 @@
-# The process beside broker 0, whose pod is us-broker-0.
+# Written by deploy/kubernetes/render from deploy/helm. Make your changes in a copy.
+# The process beside broker 0.
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 nameSuffix: "-0"
@@ -20,11 +21,13 @@ patches:
             affinity:
               podAffinity:
                 requiredDuringSchedulingIgnoredDuringExecution:
-                  - topologyKey: kubernetes.io/hostname
-                    # Not matchLabels: kustomize would add the label above to them.
-                    labelSelector:
-                      matchExpressions:
-                        - {key: strimzi.io/pod-name, operator: In, values: [us-broker-0]}
+                - labelSelector:
+                    matchExpressions:
+                    - key: strimzi.io/pod-name
+                      operator: In
+                      values:
+                      - us-broker-0
+                  topologyKey: kubernetes.io/hostname
             containers:
               - name: truemirror
                 env:

@@ -1,0 +1,59 @@
+{{/*
+A table and its subtables as TOML. Takes header, path and table.
+Helm's toToml writes the number 1 of a values file as 1.0, which truemirror refuses. A JSON text, number or boolean is TOML too.
+*/}}
+{{- define "truemirror.table" }}
+
+{{ .header }}
+{{- range $key, $value := .table }}
+{{- if kindIs "slice" $value }}
+{{ $key }} = [{{ range $index, $item := $value }}{{ if $index }}, {{ end }}{{ toRawJson $item }}{{ end }}]
+{{- else if not (or (kindIs "map" $value) (kindIs "invalid" $value)) }}
+{{ $key }} = {{ toRawJson $value }}
+{{- end }}
+{{- end }}
+{{- range $key, $value := .table }}
+{{- if and (kindIs "map" $value) $value }}
+{{- $path := printf "%s.%s" $.path $key }}
+{{- include "truemirror.table" (dict "header" (printf "[%s]" $path) "path" $path "table" $value) }}
+{{- end }}
+{{- end }}
+{{- end }}
+
+{{/* The tables that a process reads only at its start. */}}
+{{- define "truemirror.processTables" }}
+{{- if not .Values.destination.bootstrap_servers }}
+{{- fail "destination.bootstrap_servers is missing: name the brokers of the destination" }}
+{{- end }}
+{{- include "truemirror.table" (dict "header" "[destination]" "path" "destination" "table" .Values.destination) }}
+{{- range $name, $table := .Values.config }}
+{{- if has $name (list "destination" "mirror" "mirrors") }}
+{{- fail (printf "config.%s is not allowed: use the values destination and mirrors" $name) }}
+{{- end }}
+{{- include "truemirror.table" (dict "header" (printf "[%s]" $name) "path" $name "table" $table) }}
+{{- end }}
+{{- end }}
+
+{{/* The [[mirror]] tables. */}}
+{{- define "truemirror.mirrorTables" }}
+{{- if not (compact (values (.Values.mirrors | default dict))) }}
+{{- fail "mirrors is empty: name a mirror with source.bootstrap_servers and topics.include" }}
+{{- end }}
+{{- range $name, $mirror := .Values.mirrors }}
+{{- if $mirror }}
+{{- if not ($mirror.source).bootstrap_servers }}
+{{- fail (printf "mirrors.%s.source.bootstrap_servers is missing: name the brokers of the source" $name) }}
+{{- end }}
+{{- if not ($mirror.topics).include }}
+{{- fail (printf "mirrors.%s.topics.include is missing: name the topics to mirror" $name) }}
+{{- end }}
+{{- $table := mergeOverwrite (dict "name" $name "topics" (dict "on_unselected" "keep")) (deepCopy $mirror) }}
+{{- include "truemirror.table" (dict "header" "[[mirror]]" "path" "mirror" "table" $table) }}
+{{- end }}
+{{- end }}
+{{- end }}
+
+{{/* The port of config.listener or config.http. */}}
+{{- define "truemirror.port" }}
+{{- .bind | splitList ":" | last }}
+{{- end }}

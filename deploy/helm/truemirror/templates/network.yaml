@@ -1,0 +1,31 @@
+{{- if .Values.networkPolicy.enabled -}}
+# Only truemirror reaches the listener, which can stop mirrors. Only the namespace of Prometheus reaches the metrics. The network plugin of
+# the cluster must enforce policies. Operators use "kubectl exec".
+apiVersion: networking.k8s.io/v1
+kind: NetworkPolicy
+metadata:
+  name: {{ .Release.Name }}
+spec:
+  podSelector:
+    matchLabels:
+      {{- include "truemirror.labels" . | nindent 6 }}
+  policyTypes: [Ingress]
+  ingress:
+    - from:
+        - podSelector:
+            matchLabels:
+              {{- include "truemirror.labels" . | nindent 14 }}
+      ports:
+        - port: listener
+    {{- with .Values.networkPolicy.monitoringNamespace }}
+    - from:
+        - namespaceSelector:
+            matchLabels:
+              kubernetes.io/metadata.name: {{ quote . }}
+      ports:
+        - port: http
+    {{- end }}
+    {{- with .Values.networkPolicy.extraIngress }}
+    {{- toYaml . | nindent 4 }}
+    {{- end }}
+{{- end }}

@@ -1,0 +1,64 @@
+{{- $strimzi := .Values.strimzi }}
+{{- if $strimzi.cluster }}
+{{- $isSource := eq $strimzi.side "source" }}
+{{- $topics := list }}
+{{- $rescues := false }}
+{{- $cluster := ternary list (list "Alter" "DescribeConfigs") $isSource }}
+{{- range compact (values (.Values.mirrors | default dict)) }}
+{{- $include := dig "topics" "include" list . }}
+{{- $topics = concat $topics (ternary (list $include) $include (kindIs "string" $include)) }}
+{{- if and (ne (dig "policy" "on_divergence" "fail" .) "fail") (dig "policy" "rescue" true .) }}
+{{- $rescues = not $isSource }}
+{{- end }}
+{{- if and $isSource (dig "acls" "include" list .) }}
+{{- $cluster = append $cluster "Describe" }}
+{{- end }}
+{{- if dig "quotas" "sync" false . }}
+{{- $cluster = append $cluster (ternary "DescribeConfigs" "AlterConfigs" $isSource) }}
+{{- end }}
+{{- end }}
+{{- $onTopics := ternary "Read, Describe, DescribeConfigs" "Create, Write, Read, Delete, Describe, Alter, AlterConfigs, DescribeConfigs" $isSource -}}
+# The user of truemirror at the {{ $strimzi.side }}, with the rights that its mirrors need: docs/permissions.md.
+{{- if not $isSource }} From Kafka 3.8 on.{{ end }}
+apiVersion: kafka.strimzi.io/v1
+kind: KafkaUser
+metadata:
+  name: {{ .Release.Name }}
+  labels:
+    strimzi.io/cluster: {{ quote $strimzi.cluster }}
+spec:
+  authentication:
+    type: {{ $strimzi.authentication }}
+  authorization:
+    type: simple
+    acls:
+      {{- range $strimzi.topics | default $topics | uniq | sortAlpha }}
+      {{- if not (regexMatch `^([A-Za-z0-9._-]|\\\.)*(\.\*)?$` .) }}
+      {{- fail (printf "no ACL can express the topic pattern %s: list the topics in strimzi.topics, each as NAME or PREFIX.*" .) }}
+      {{- end }}
+      {{- $name := trimSuffix ".*" . | replace `\.` "." }}
+      {{- if and $name (hasSuffix ".*" .) }}
+      - resource: {type: topic, name: {{ quote $name }}, patternType: prefix}
+      {{- else }}
+      - resource: {type: topic, name: {{ $name | default "*" | quote }}}
+      {{- end }}
+        operations: [{{ $onTopics }}]
+      {{- if and $rescues (not (hasSuffix ".*" .)) }}
+      - resource: {type: topic, name: {{ printf "%s.diverged." $name | quote }}, patternType: prefix}
+        operations: [Create, Write, Read, Describe]
+      {{- end }}
+      {{- end }}
+      {{- if not $isSource }}
+      - resource: {type: topic, name: {{ dig "state" "topic" "__mirror_state" .Values.config | quote }}}
+        operations: [Create, Write, Read, Describe, DescribeConfigs]
+      {{- end }}
+      - resource: {type: group, name: "*"}
+        operations: [{{ ternary "Describe, DescribeConfigs" "Read, DescribeConfigs, AlterConfigs" $isSource }}]
+      {{- with $cluster }}
+      - resource: {type: cluster}
+        operations: [{{ uniq . | sortAlpha | join ", " }}]
+      {{- end }}
+      {{- with $strimzi.extraAcls }}
+      {{- toYaml . | nindent 6 }}
+      {{- end }}
+{{- end }}

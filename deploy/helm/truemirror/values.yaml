@@ -1,0 +1,126 @@
+# The values of the chart, with their defaults. More: docs/install.md#kubernetes
+#
+# destination, mirrors and config become truemirror.toml, and have its keys: docs/configuration.md.
+
+image:
+  # Required. Build the image from the Dockerfile, and push it to your registry.
+  repository: ""
+  # Default: the version of the chart.
+  tag: ""
+  pullPolicy: ""
+imagePullSecrets: []
+
+# The table [destination].
+destination:
+  # Required.
+  bootstrap_servers: []
+  # security:
+  #   protocol: SASL_SSL
+  #   ca_file: /etc/truemirror-destination/ca.crt
+  #   username: truemirror
+  #   password_file: /etc/truemirror-destination/password
+
+# The [[mirror]] tables by name. At least one is required. A change comes into force without a restart.
+# topics.on_unselected is "keep" unless you set it, so that a typing error stops no topic.
+mirrors: {}
+  # eu-to-us:
+  #   source:
+  #     bootstrap_servers: [kafka.eu.example.org:9092]
+  #   topics:
+  #     include: [orders, payments-.*]
+
+# All other tables. A change here or in destination restarts the pods.
+config:
+  # The network policy replaces a login at both ports.
+  listener:
+    bind: 0.0.0.0:9494
+    insecure: true
+  http:
+    bind: 0.0.0.0:9495
+    insecure: true
+
+# Existing Secrets. The entry NAME becomes the directory /etc/truemirror-NAME. truemirror reads changed files without a restart.
+secrets: {}
+  # All keys of a Secret:
+  # source: truemirror-source
+  # Several Secrets, or only some keys:
+  # destination:
+  #   - {name: us-cluster-ca-cert, keys: [ca.crt]}
+  #   - {name: truemirror}
+
+# The number of pods, unless besideBrokers names pods.
+replicas: 1
+
+# One pod on the node of each broker of the destination. Each pod gets the partitions of its broker first.
+besideBrokers:
+  # The pod of each broker, by node.id.
+  pods: {}
+    # "0": us-broker-0
+  # The label that has the name of a broker's pod. Strimzi: strimzi.io/pod-name.
+  label: statefulset.kubernetes.io/pod-name
+  # The namespace of the brokers. Default: that of the release.
+  namespace: ""
+
+# A KafkaUser with the name of the release and the rights that the mirrors need.
+strimzi:
+  # The name of the Kafka resource. Without it the chart has no user.
+  cluster: ""
+  # Or "source": docs/install.md#strimzi.
+  side: destination
+  # Or "scram-sha-512".
+  authentication: tls
+  # The topics of the rights, each as NAME or PREFIX.*. Default: topics.include of all mirrors.
+  topics: []
+  # More entries for authorization.acls, for example for drills and truncation: docs/permissions.md.
+  extraAcls: []
+
+networkPolicy:
+  # Without the policy every pod can stop mirrors, unless config.listener has TLS and a login.
+  enabled: true
+  # The namespace that reaches the metrics and the status page.
+  monitoringNamespace: monitoring
+  extraIngress: []
+
+# Needs the Prometheus operator.
+serviceMonitor:
+  enabled: false
+  labels: {}
+  # Fields of the endpoint, for example scheme, tlsConfig and authorization.
+  endpoint:
+    interval: 15s
+
+# For a cloud identity of the pods.
+serviceAccount:
+  create: false
+  # Default with create: the name of the release.
+  name: ""
+  annotations: {}
+
+# config.limits.memory (48 MiB) bounds the records in flight. Connections, topics and groups need the rest.
+resources:
+  requests:
+    cpu: 250m
+    memory: 128Mi
+  limits:
+    memory: 512Mi
+
+podSecurityContext:
+  runAsNonRoot: true
+  runAsUser: 65532
+  runAsGroup: 65532
+  # Lets the process read the secrets.
+  fsGroup: 65532
+  seccompProfile:
+    type: RuntimeDefault
+
+# With OrderedReady an upgrade never replaces a pod that is not ready, for example after a wrong address.
+podManagementPolicy: Parallel
+
+env: []
+podAnnotations: {}
+podLabels: {}
+priorityClassName: ""
+nodeSelector: {}
+tolerations: []
+affinity: {}
+clusterDomain: cluster.local
