@@ -89,6 +89,36 @@ async fn after_a_failover_the_mirror_leaves_a_topic_that_both_clusters_create() 
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn after_a_failover_a_new_topic_of_the_source_waits_for_a_start() {
+    let (source, destination) = shared_pair().await;
+    let prefix = unique("minute-held");
+    let [old, new, typo, all] = ["old", "new", "nwe", ".*"].map(|end| format!("{prefix}-{end}"));
+    source.create_topic(&old, 1, 1, &[]).await;
+    let mut daemon = start(source, destination, &[&all]);
+    wait_in(&mut daemon, &old, 0, "MIRRORING").await;
+    done(&mut daemon, &STOP).await;
+    wait_in(&mut daemon, &old, 0, "STOPPED").await;
+    done(
+        &mut daemon,
+        &["start", "--mirror", "test", "--topics", &typo],
+    )
+    .await;
+
+    // A record of the mistyped topic would make the mirror begin with all new topics.
+    source.create_topic(&new, 1, 1, &[]).await;
+    produce(source, &new, 0, &records(1, 4)).await;
+    daemon
+        .wait_logged(&["WARN", "does not copy this new topic", &new])
+        .await;
+    done(
+        &mut daemon,
+        &["start", "--mirror", "test", "--topics", &new],
+    )
+    .await;
+    arrives(source, destination, &[&new]).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn the_forecast_counts_records_that_differ_below_equal_ends() {
     let (source, destination) = shared_pair().await;
     let topic = unique("minute-differs");
