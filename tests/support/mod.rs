@@ -32,6 +32,7 @@ pub mod proxy;
 pub mod raw;
 pub mod security;
 pub mod segments;
+pub mod shell;
 pub mod slots;
 pub mod status;
 pub mod steps;

@@ -1,0 +1,60 @@
+//! Pipes a printed script into a shell that has Kafka's own `kafka-acls.sh`, as an administrator would. Each command starts a JVM.
+//!
+//! `truemirror check --grants --for drill,failback` prints such a script. It names the administrator's file of a secured cluster
+//! `admin-HOST-PORT.properties`, after the first bootstrap server.
+
+use std::process::Stdio;
+
+use tokio::io::AsyncWriteExt;
+use tokio::process::Command;
+
+use super::HANG;
+use super::kafka::KafkaCluster;
+
+/// The name that printed commands give to the administrator's file of a cluster.
+pub fn admin_file(cluster: &KafkaCluster) -> String {
+    format!("admin-127.0.0.1-{}.properties", cluster.client_port(1))
+}
+
+/// Runs the script unchanged, with the tool of `kafka`, in a directory with these files (name and text). Every command must succeed.
+pub async fn paste(script: &str, kafka: &KafkaCluster, files: &[(String, String)]) {
+    assert!(script.contains("kafka-acls.sh "), "no command: {script}");
+    let directory = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
+    let tool = ("kafka-acls.sh", "org.apache.kafka.tools.AclCommand");
+    kafka.write_scripts(directory.path(), &[tool]);
+    for (name, text) in files {
+        std::fs::write(directory.path().join(name), text).unwrap();
+    }
+    let path = std::env::var("PATH").unwrap();
+    let mut shell = Command::new("sh")
+        .arg("-eu")
+        .current_dir(directory.path())
+        .env("PATH", format!("{}:{path}", directory.path().display()))
+        .stdin(Stdio::piped())
+        .stdout(Stdio::piped())
+        .stderr(Stdio::piped())
+        .kill_on_drop(true)
+        .spawn()
+        .unwrap();
+    let mut input = shell.stdin.take().unwrap();
+    input.write_all(script.as_bytes()).await.unwrap();
+    drop(input);
+    let ran = tokio::time::timeout(HANG, shell.wait_with_output());
+    let ran = ran.await.unwrap().unwrap();
+    let printed = [ran.stdout, ran.stderr].concat();
+    let printed = String::from_utf8_lossy(&printed);
+    assert!(ran.status.success(), "{script}\n{printed}");
+}
+
+/// The same for clusters of one broker without an administrator's login: the commands go to their plain listeners, where every client is
+/// a super user.
+pub async fn paste_as_super_user(script: &str, clusters: &[&KafkaCluster]) {
+    let (mut script, mut files) = (script.to_owned(), Vec::new());
+    for cluster in clusters {
+        let option = |server: String| format!("--bootstrap-server {server} ");
+        let (printed, plain) = (cluster.bootstrap(), cluster.direct_bootstrap());
+        script = script.replace(&option(printed), &option(plain));
+        files.push((admin_file(cluster), String::new()));
+    }
+    paste(&script, clusters[0], &files).await;
+}
