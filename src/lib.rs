@@ -55,6 +55,7 @@
 //! | A topic is created | `sync/topics/create.rs` |
 //! | A group offset is committed | `sync/groups/commit.rs`; `sync/groups/inherited.rs` moves groups back after a truncation |
 //! | The commits at the destination that are truemirror's own | `domain/groups/own_commits.rs` |
+//! | The rights that a configuration needs | `cli/check/grants/needed.rs`; `kafka/tools.rs` writes the commands of Kafka's tools |
 //! | A new SASL login | `kafka/login`; its messages go into `wire/sasl`, its keys into `config/security.rs` |
 //! | The writer of each offset, and the end of an earlier mirror | `domain/failback/history.rs`; `coordinator/earlier.rs` reads both state topics |
 //! | An existing topic continues | `verify/alignment.rs` |
@@ -182,6 +183,7 @@
 //! | prometheus | metrics, without protobuf | prometheus-client: no process metrics; metrics: a facade with a global |
 //! | rand | jitter | fastrand: the same |
 //! | regex | names of topics | globset: less than what people write for Kafka |
+//! | regex-syntax | the names and prefixes in a pattern, for ACLs; regex brings it | by hand: wrong for some pattern |
 //! | rustix | CLOCK_BOOTTIME, and passwords typed without echo, without unsafe code of ours | nix: more of libc; libc: unsafe; boot-time: one author, unsafe; rpassword: a crate for twenty lines |
 //! | rustls, tokio-rustls | TLS 1.2 and 1.3, with ring | openssl: C; aws-lc-rs: twice the build |
 //! | rustls-native-certs | the system's authorities | webpki-roots: a list of its own, which no administrator can change |

@@ -10,6 +10,7 @@ use tokio::runtime::Runtime;
 use tracing::error;
 use tracing_subscriber::EnvFilter;
 use truemirror::app;
+use truemirror::cli::check::GrantFlags;
 use truemirror::cli::drill::{DrillArgs, DrillError};
 use truemirror::cli::init::InitArgs;
 use truemirror::cli::operate::{self, OperateError};
@@ -27,11 +28,12 @@ use truemirror::kafka::record_format::hide_records;
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> ExitCode {
-    let (command, flags) = cli::parse(std::env::args_os()).unwrap_or_else(|error| error.exit());
+    let (command, flags, grants) =
+        cli::parse(std::env::args_os()).unwrap_or_else(|error| error.exit());
     let done = match command {
         Command::Init(args) => init(&args),
         Command::Run(args) => run(&args),
-        Command::Check(args) => check(&args),
+        Command::Check(args) => check(&args, &grants),
         Command::Plan(args) => plan(&args),
         Command::Verify(args) => verify(&args),
         Command::Drill(args) => drill(&args),
@@ -69,26 +71,36 @@ fn init(args: &InitArgs) -> Result<u8, u8> {
     let runtime = runtime()?;
     match runtime.block_on(cli::init::init(args)) {
         Ok(None) => Ok(exit::DONE),
-        Ok(Some(config)) => report(&config, &runtime, false),
+        Ok(Some(config)) => report(&config, &runtime, &GrantFlags::default(), false),
         Err(reason) if reason.is_usage() => Err(fail(exit::USAGE, reason)),
         Err(reason) => Err(failed(reason)),
     }
 }
 
-fn check(args: &CheckArgs) -> Result<u8, u8> {
+fn check(args: &CheckArgs, flags: &GrantFlags) -> Result<u8, u8> {
     let (config, runtime) = prepare(&args.config, Some("error"))?;
-    report(&config, &runtime, args.json)
+    if !flags.only_grants {
+        return report(&config, &runtime, flags, args.json);
+    }
+    let grants = runtime.block_on(cli::check::grants(&config, flags));
+    for note in &grants.notes {
+        writeln!(io::stderr(), "{note}").ok();
+    }
+    // An incomplete script must not look like a good one.
+    let written = writeln!(io::stdout(), "{}", grants.script);
+    written.map_err(|error| failed(format_args!("cannot write the commands: {error}")))?;
+    Ok(exit::DONE)
 }
 
 /// Prints the findings of `check`.
-fn report(config: &Config, runtime: &Runtime, json: bool) -> Result<u8, u8> {
-    let report = runtime.block_on(cli::check::check(config));
+fn report(config: &Config, runtime: &Runtime, flags: &GrantFlags, json: bool) -> Result<u8, u8> {
+    let findings = runtime.block_on(cli::check::check_with(config, flags));
     let text = if json {
-        serde_json::to_string_pretty(&report).unwrap_or_else(|error| error.to_string())
+        serde_json::to_string_pretty(&findings).unwrap_or_else(|error| error.to_string())
     } else {
-        report.to_string()
+        findings.to_string()
     };
-    Ok(print(&text, report.failed()))
+    Ok(print(&text, findings.report.failed()))
 }
 
 fn plan(args: &PlanArgs) -> Result<u8, u8> {

@@ -14,7 +14,6 @@ pub mod stdin;
 pub mod strimzi;
 mod survey;
 mod tables;
-mod tools;
 pub mod user;
 pub mod verify;
 
@@ -23,6 +22,7 @@ use std::path::PathBuf;
 
 use clap::{Args, CommandFactory, FromArgMatches, Parser, Subcommand};
 
+use self::check::GrantFlags;
 use self::operate::RemovalFlags;
 // The released path.
 pub use self::stdin as typed;
@@ -62,10 +62,11 @@ pub struct Cli {
 /// The line is wrong, or requests the help or the version.
 pub fn parse<T: Into<OsString> + Clone>(
     line: impl IntoIterator<Item = T>,
-) -> Result<(Command, RemovalFlags), clap::Error> {
+) -> Result<(Command, RemovalFlags, GrantFlags), clap::Error> {
     let matches = Cli::command().try_get_matches_from(line)?;
     let flags = RemovalFlags::from_matches(&matches);
-    Ok((Cli::from_arg_matches(&matches)?.command, flags))
+    let grants = GrantFlags::from_matches(&matches);
+    Ok((Cli::from_arg_matches(&matches)?.command, flags, grants))
 }
 
 /// The commands.
@@ -87,7 +88,8 @@ pub enum Command {
     /// Check the configuration and print the remedy for each obstacle
     ///
     /// Tests the configuration, connections, cluster ids, API versions, rights and topics. Changes nothing. Exits with 1 if a check
-    /// fails.
+    /// fails. If a cluster lacks a right, a script below the table grants all rights there.
+    #[command(after_help = CHECK_HELP, args = GrantFlags::definitions())]
     Check(CheckArgs),
     /// List the changes that `run` would make at the destination
     ///
@@ -231,6 +233,12 @@ Examples:
     --source-security password_file=/etc/truemirror/eu-password --destination kafka.us.example.org:9092 \\
     --topics 'orders,payments-.*' --mirror eu-to-us";
 
+const CHECK_HELP: &str = "\
+Examples:
+  truemirror check --config truemirror.toml
+  truemirror check --grants --for drill,failback
+  truemirror check --grants --side source --admin-config eu-admin.properties | sh -e";
+
 const PLAN_HELP: &str = "\
 Examples:
   truemirror plan --config truemirror.toml
@@ -341,7 +349,7 @@ mod tests {
         let flags = |command: &str, flags: &str| {
             let line = format!("truemirror {command} -m m --all {flags}");
             let parsed = parse(line.split_whitespace()).ok();
-            parsed.map(|(_, flags)| (flags.yes, flags.json))
+            parsed.map(|(_, flags, _)| (flags.yes, flags.json))
         };
         for command in ["start", "resume", "recover"] {
             assert_eq!(flags(command, ""), Some((false, false)));

@@ -263,6 +263,10 @@ impl Cluster {
         Self::new(self.inner.options.clone())
     }
 
+    pub(super) fn options(&self) -> &ClusterOptions {
+        &self.inner.options
+    }
+
     /// The role of the cluster.
     pub fn side(&self) -> Side {
         self.inner.options.side

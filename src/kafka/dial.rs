@@ -24,6 +24,8 @@ const TLS_READ_BYTES: usize = 64 * 1024;
 pub struct Secured {
     tls: Option<TlsClient>,
     login: Option<Arc<Login>>,
+    /// [`Security::principal`]; `None` for the default.
+    principal: Option<Arc<str>>,
 }
 
 impl Secured {
@@ -38,6 +40,7 @@ impl Secured {
         let tls = security.tls.as_ref();
         let sasl = security.sasl.as_ref();
         Self {
+            principal: Some(security.principal().into()),
             tls: tls.map(|tls| TlsClient::new(whose, tls, on_read)),
             login: sasl.map(|sasl| Arc::new(Login::new(sasl, whose, limit))),
         }
@@ -46,6 +49,21 @@ impl Secured {
     /// Like `new`, for a command. A command has no metrics, so nothing receives the facts of the certificate.
     pub fn for_command(security: &Security, whose: &str, limit: Duration) -> Self {
         Self::new(security, whose, limit, Arc::new(|_| {}))
+    }
+
+    /// True if connections have neither TLS nor a login.
+    pub(super) const fn is_plaintext(&self) -> bool {
+        self.tls.is_none() && self.login.is_none()
+    }
+
+    /// Our principal, if the broker does not map principals. `None` if only the broker knows it.
+    pub(super) fn principal(&self) -> Option<String> {
+        let configured = self.principal.as_deref().unwrap_or("User:ANONYMOUS");
+        if !configured.starts_with("User:<") {
+            return Some(configured.to_owned());
+        }
+        let tls = self.tls.as_ref().filter(|_| self.login.is_none())?;
+        Some(format!("User:{}", tls.subject()?))
     }
 
     /// True if connections have no login.

@@ -68,7 +68,8 @@ pub(crate) async fn read_group_configs(
     Ok(Some(read(&connection, groups, timeout).await?))
 }
 
-fn knows_group_configs(connection: &Connection) -> bool {
+/// True from Kafka 4.0 on.
+pub(crate) fn knows_group_configs(connection: &Connection) -> bool {
     connection.offers::<DescribeGroupsRequest>(DESCRIBE_GROUPS_OF_KAFKA_4)
 }
 

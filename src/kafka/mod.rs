@@ -34,6 +34,7 @@ pub mod record_format;
 pub mod share_offsets;
 pub(crate) mod source_topic;
 pub mod tail;
+pub(crate) mod tools;
 
 // Released paths.
 pub use self::record_format as words;

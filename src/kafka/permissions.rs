@@ -9,6 +9,7 @@ use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
 
 use super::connection::{Connection, RequestError};
 use crate::wire::api::admin::text;
+use crate::wire::api::groups::FindCoordinatorRequest;
 use crate::wire::error_code::ErrorCode;
 
 /// An ACL operation: its name in Kafka's tools and its code (`AclOperation`).
@@ -68,6 +69,12 @@ pub(crate) fn missing(allowed: i32, needed: &[Operation]) -> Vec<&'static str> {
 /// True if `allowed` certainly lacks the operation. A broker that does not show our rights sends `i32::MIN`.
 pub(crate) fn lacks(allowed: i32, operation: Operation) -> bool {
     allowed != i32::MIN && !missing(allowed, &[operation]).is_empty()
+}
+
+/// True if Alter on the cluster is enough for WriteTxnMarkers: from Kafka 3.8 on (KIP-1037). Brokers do not report their version, but
+/// the same release brought version 5 of FindCoordinator.
+pub(crate) fn takes_markers_with_alter(connection: &Connection) -> bool {
+    connection.offers::<FindCoordinatorRequest>(5)
 }
 
 #[cfg(test)]

@@ -183,11 +183,16 @@ impl Retention {
                 ..
             })) => {
                 if self.denied.insert(Arc::clone(topic)) {
+                    let remedy = if code == ErrorCode::POLICY_VIOLATION {
+                        "add delete to cleanup.policy of the topic".to_owned()
+                    } else {
+                        let tools = cx.parts.destination.tools();
+                        tools.remedy(&["Delete"], &["--topic", topic])
+                    };
                     error!(
                         mirror = %cx.name, %topic, %code,
-                        "the destination refuses DeleteRecords, so the copy starts at a lower offset than the source; grant DELETE \
-                         on the destination topic to truemirror's principal (for POLICY_VIOLATION, add delete to cleanup.policy \
-                         of the topic); truemirror retries by itself"
+                        "the destination refuses DeleteRecords, so the copy starts at a lower offset than the source; {remedy}; \
+                         truemirror retries by itself"
                     );
                 }
                 Event::Trim(Trim::Refused {

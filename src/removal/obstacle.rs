@@ -3,7 +3,7 @@
 use super::subject::Unknown;
 use crate::domain::error_chain::chain;
 use crate::kafka::admin::{AdminError, passes};
-use crate::kafka::cluster::Side;
+use crate::kafka::cluster::{Cluster, Side};
 use crate::wire::error_code::ErrorCode;
 
 /// A step that would fail after the removal.
@@ -32,8 +32,8 @@ pub(crate) enum Resource {
 }
 
 impl Obstacle {
-    /// The obstacle with its remedy. `grant` makes the command for a side, operations, and the arguments that name the resource.
-    pub(crate) fn message(&self, grant: impl Fn(Side, &[&str], &[&str]) -> String) -> String {
+    /// The obstacle with its remedy.
+    pub(crate) fn message(&self, source: &Cluster, destination: &Cluster) -> String {
         match self {
             Self::Refused(message) | Self::Fatal(message) => message.clone(),
             Self::Right {
@@ -50,10 +50,14 @@ impl Obstacle {
                         vec!["--topic", prefix, "--resource-pattern-type", "prefixed"],
                     ),
                 };
+                let cluster = match side {
+                    Side::Source => source,
+                    Side::Destination => destination,
+                };
                 format!(
                     "truemirror lacks {} on {name} at the {side} to {purpose}; {}",
                     operations.join(", "),
-                    grant(*side, operations, &arguments)
+                    cluster.tools().remedy(operations, &arguments)
                 )
             }
         }

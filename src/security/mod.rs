@@ -4,6 +4,7 @@
 mod certificate;
 mod connection_limit;
 mod secret;
+mod subject;
 mod tls;
 mod trusted;
 mod users;

@@ -16,6 +16,7 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio_rustls::{TlsAcceptor, TlsConnector, client, server};
 
 use super::certificate::{CertificateFacts, read_certificates, read_key};
+use super::subject::subject;
 use super::trusted::Trusted;
 use super::watched::{FileError, Watched};
 use crate::config::{ClientTls, Identity, SecretSource, ServerTls};
@@ -191,6 +192,13 @@ impl TlsClient {
             .connect(name, stream)
             .await
             .map_err(|error| TlsError::of(error, self.shows_certificate))
+    }
+
+    /// The subject of our certificate as a broker names it; `None` if there is no certificate, or it cannot be read.
+    pub(crate) fn subject(&self) -> Option<String> {
+        let config = self.config.last().or_else(|| self.config.read().ok())?;
+        let identity = config.client_auth_cert_resolver.resolve(&[], &[])?;
+        subject(identity.cert.first()?)
     }
 
     /// Explains an error of one of our TLS streams after the handshake; `None` if TLS did not cause it. With TLS 1.3 a server

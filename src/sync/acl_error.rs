@@ -3,10 +3,10 @@
 use crate::coordinator::Unavailable;
 use crate::domain::error_chain::chain;
 use crate::kafka::admin::{AdminError, Refusal};
-use crate::kafka::cluster::Side;
+use crate::kafka::cluster::{Cluster, Side};
 use crate::kafka::connect::ConnectError;
+use crate::kafka::tools::Tools;
 use crate::sync::jobs::RoundError;
-use crate::sync::rights::grant;
 use crate::wire::error_code::ErrorCode;
 
 /// Why ACLs were not read or changed.
@@ -30,29 +30,29 @@ impl From<Unavailable> for AclError {
 }
 
 /// Makes an error of a cluster's response. If a right is missing, the text names the command that grants `operation` on the cluster.
-pub(super) fn acl_error(side: Side, error: &AdminError, operation: &str) -> AclError {
-    let message = chain(error).to_string();
+pub(super) fn acl_error(tools: &Tools, error: &AdminError, operation: &str) -> AclError {
+    let (side, message) = (tools.side(), chain(error).to_string());
     AclError::Round(match error.code() {
         None if matches!(error, AdminError::Request(_)) => RoundError::Unreached(message),
         Some(ErrorCode::SECURITY_DISABLED) => return AclError::NoAuthorizer(side),
         Some(ErrorCode::CLUSTER_AUTHORIZATION_FAILED) => RoundError::Failed(format!(
             "{message}; {}",
-            grant(side, operation, "--cluster")
+            tools.remedy(&[operation], &["--cluster"])
         )),
         _ => RoundError::Failed(format!("{message} (at the {side})")),
     })
 }
 
 /// An error of the destination when rules are changed there.
-pub(super) fn at_destination(error: &AdminError) -> AclError {
-    acl_error(Side::Destination, error, "Alter")
+pub(super) fn at_destination(destination: &Cluster, error: &AdminError) -> AclError {
+    acl_error(&destination.tools(), error, "Alter")
 }
 
 /// The command that grants the right to change rules, if this refusal says that the right is missing.
-pub(super) fn remedy(refusal: &Refusal) -> String {
+pub(super) fn remedy(tools: &Tools, refusal: &Refusal) -> String {
     match refusal.code {
         ErrorCode::CLUSTER_AUTHORIZATION_FAILED => {
-            format!("; {}", grant(Side::Destination, "Alter", "--cluster"))
+            format!("; {}", tools.remedy(&["Alter"], &["--cluster"]))
         }
         _ => String::new(),
     }
@@ -88,18 +88,18 @@ mod tests {
     #[test]
     fn an_authorization_error_names_the_command_that_grants_the_right() {
         let error = refused(ErrorCode::CLUSTER_AUTHORIZATION_FAILED);
-        let logged = |side, operation| match acl_error(side, &error, operation) {
+        let logged = |side, operation| match acl_error(&Tools::example(side), &error, operation) {
             AclError::Round(RoundError::Failed(message)) => message,
             other => panic!("{other:?}"),
         };
         assert_eq!(
             logged(Side::Source, "Describe"),
-            "DescribeAcls of ACLs was refused: CLUSTER_AUTHORIZATION_FAILED (31); grant it at the source: kafka-acls.sh --add \
-             --allow-principal User:<truemirror's> --operation Describe --cluster"
+            "DescribeAcls of ACLs was refused: CLUSTER_AUTHORIZATION_FAILED (31); grant it at the source: kafka-acls.sh \
+             --bootstrap-server b:9092 --add --allow-principal User:ANONYMOUS --operation Describe --cluster"
         );
         let disabled = refused(ErrorCode::SECURITY_DISABLED);
         assert_eq!(
-            acl_error(Side::Source, &disabled, "Describe"),
+            acl_error(&Tools::example(Side::Source), &disabled, "Describe"),
             AclError::NoAuthorizer(Side::Source)
         );
     }

@@ -19,12 +19,12 @@ use crate::domain::status::JobName;
 use crate::domain::topics::read_only::is_probe;
 use crate::kafka::acls::{ACLS_AT_ONCE, create_acls, delete_acls, describe_acls};
 use crate::kafka::admin::{Refusal, describe_cluster};
-use crate::kafka::cluster::{Lane, Side};
+use crate::kafka::cluster::{Cluster, Lane, Side};
 use crate::kafka::connection::Connection;
 use crate::kafka::permissions::{ALTER, lacks};
+use crate::kafka::tools::Tools;
 use crate::sync::context::MirrorContext;
 use crate::sync::jobs::RoundError;
-use crate::sync::rights::grant;
 use crate::sync::rounds::{Round, Schedule, rounds};
 
 /// Thousands of ACLs take a while. The next round does the rest.
@@ -56,9 +56,9 @@ struct RoundStats {
 }
 
 impl RoundStats {
-    fn refused(&mut self, what: &str, rule: &AclRule, refusal: &Refusal) {
+    fn refused(&mut self, tools: &Tools, what: &str, rule: &AclRule, refusal: &Refusal) {
         self.refused += 1;
-        let remedy = remedy(refusal);
+        let remedy = remedy(tools, refusal);
         self.first
             .get_or_insert_with(|| format!("cannot {what} {rule}: {refusal}{remedy}"));
     }
@@ -117,8 +117,10 @@ impl Job {
         )?;
         let (source, destination) =
             tokio::join!(describe_acls(&from, limit), describe_acls(&to, limit));
-        let source = source.map_err(|error| acl_error(Side::Source, &error, "Describe"))?;
-        let destination = destination.map_err(|error| at_destination(&error))?;
+        let source =
+            source.map_err(|error| acl_error(&self.context.source.tools(), &error, "Describe"))?;
+        let destination =
+            destination.map_err(|error| at_destination(&self.context.destination, &error))?;
         let mirror = Arc::clone(&self.context.mirror);
         let mut owned = self.context.states.copied_acls_here(mirror).await?;
         // The ACLs that test for a super user are not copies: `sync::super_user` removes them.
@@ -135,7 +137,7 @@ impl Job {
             return Ok(());
         }
         if !(changes.create.is_empty() && changes.remove.is_empty()) {
-            may_alter(&to, limit).await?;
+            may_alter(&self.context.destination, &to, limit).await?;
         }
         let mut stats = RoundStats::default();
         let outcome = self.apply(&to, changes, &mut stats).await;
@@ -199,7 +201,8 @@ impl Job {
         stats: &mut RoundStats,
     ) -> Result<(), AclError> {
         let responses = create_acls(to, rules, self.context.request_timeout).await;
-        let responses = responses.map_err(|error| at_destination(&error))?;
+        let responses =
+            responses.map_err(|error| at_destination(&self.context.destination, &error))?;
         let (mut copied, mut not_there) = (0, Vec::new());
         for (rule, response) in rules.iter().zip(responses) {
             match response {
@@ -212,7 +215,7 @@ impl Job {
                     if is_certain(&refusal) {
                         not_there.push(rule.clone());
                     }
-                    stats.refused("create", rule, &refusal);
+                    stats.refused(&self.context.destination.tools(), "create", rule, &refusal);
                 }
             }
         }
@@ -231,7 +234,8 @@ impl Job {
         stats: &mut RoundStats,
     ) -> Result<(), AclError> {
         let responses = delete_acls(to, rules, self.context.request_timeout).await;
-        let responses = responses.map_err(|error| at_destination(&error))?;
+        let responses =
+            responses.map_err(|error| at_destination(&self.context.destination, &error))?;
         let (mut removed, mut gone) = (0, Vec::new());
         for (rule, response) in rules.iter().zip(responses) {
             match response {
@@ -240,7 +244,9 @@ impl Job {
                     removed += 1;
                     gone.push(rule.clone());
                 }
-                Err(refusal) => stats.refused("remove", rule, &refusal),
+                Err(refusal) => {
+                    stats.refused(&self.context.destination.tools(), "remove", rule, &refusal)
+                }
             }
         }
         let metric = &self.context.metrics.acls_removed;
@@ -253,13 +259,17 @@ impl Job {
 }
 
 /// Checks the right to change ACLs before any is written down. Otherwise every round would write down ACLs that are then refused.
-async fn may_alter(to: &Connection, limit: Duration) -> Result<(), AclError> {
+async fn may_alter(
+    destination: &Cluster,
+    to: &Connection,
+    limit: Duration,
+) -> Result<(), AclError> {
     let cluster = describe_cluster(to, limit).await;
-    let cluster = cluster.map_err(|error| at_destination(&error))?;
+    let cluster = cluster.map_err(|error| at_destination(destination, &error))?;
     if lacks(cluster.cluster_authorized_operations, ALTER) {
         let message = format!(
             "ACLs may not be changed; {}",
-            grant(Side::Destination, "Alter", "--cluster")
+            destination.tools().remedy(&["Alter"], &["--cluster"])
         );
         return Err(AclError::Round(RoundError::Failed(message)));
     }
@@ -283,7 +293,12 @@ mod tests {
                 code,
                 message: None,
             };
-            stats.refused("create", &rule("t"), &refusal);
+            stats.refused(
+                &Tools::example(Side::Destination),
+                "create",
+                &rule("t"),
+                &refusal,
+            );
             assert!(is_certain(&refusal));
         }
         let first = stats.first.unwrap();

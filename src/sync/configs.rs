@@ -34,10 +34,10 @@ use crate::kafka::admin::{
 };
 use crate::kafka::cluster::{Cluster, Lane, Side};
 use crate::kafka::source_topic::SourceTopic;
+use crate::kafka::tools::Tools;
 use crate::sync::alter_configs::{Altered, alter};
 use crate::sync::context::MirrorContext;
 use crate::sync::jobs::RoundError;
-use crate::sync::rights::grant;
 use crate::sync::rounds::{Round, Schedule, rounds};
 use crate::sync::source_topics::unchanged;
 use crate::wire::error_code::ErrorCode;
@@ -416,7 +416,12 @@ impl Job {
                     readable.insert(topic, configs);
                 }
                 Err(refusal) => {
-                    let message = error_message(side, &topic, "DescribeConfigs", &refusal);
+                    let message = error_message(
+                        &self.context.tools(side),
+                        &topic,
+                        "DescribeConfigs",
+                        &refusal,
+                    );
                     due.failure = due.failure.take().or(message);
                 }
             }
@@ -495,7 +500,12 @@ impl Job {
             }
         }
         Ok(failed.iter().find_map(|(topic, refusal)| {
-            error_message(Side::Destination, topic, "AlterConfigs", refusal)
+            error_message(
+                &self.context.destination.tools(),
+                topic,
+                "AlterConfigs",
+                refusal,
+            )
         }))
     }
 
@@ -523,15 +533,15 @@ impl Job {
 }
 
 /// The refusal as a message for an operator. `None` if it is retriable, or if the topic is gone, which is reported elsewhere.
-fn error_message(side: Side, topic: &str, operation: &str, refusal: &Refusal) -> Option<String> {
+fn error_message(tools: &Tools, topic: &str, operation: &str, refusal: &Refusal) -> Option<String> {
+    let side = tools.side();
     let remedy = match refusal.code {
         code if passes(code) || code == ErrorCode::THROTTLING_QUOTA_EXCEEDED => {
             debug!(%side, topic, operation, %refusal, "topic configs wait for the next round");
             return None;
         }
         ErrorCode::TOPIC_AUTHORIZATION_FAILED | ErrorCode::CLUSTER_AUTHORIZATION_FAILED => {
-            let resource = format!("--topic {topic}");
-            format!("; {}", grant(side, operation, &resource))
+            format!("; {}", tools.remedy(&[operation], &["--topic", topic]))
         }
         _ => String::new(),
     };
@@ -591,7 +601,12 @@ mod tests {
                 code: ErrorCode(code),
                 message: None,
             };
-            let message = error_message(Side::Destination, "t", "AlterConfigs", &refusal);
+            let message = error_message(
+                &Tools::example(Side::Destination),
+                "t",
+                "AlterConfigs",
+                &refusal,
+            );
             match (part, &message) {
                 (None, None) => {}
                 (Some(part), Some(message)) if message.contains(part) => {}

@@ -11,8 +11,9 @@ use super::jobs::Jobs;
 use crate::coordinator::Handle;
 use crate::domain::state_topic::state::DesiredState;
 use crate::domain::topics::desired::TopicSet;
-use crate::kafka::cluster::Cluster;
+use crate::kafka::cluster::{Cluster, Side};
 use crate::kafka::contact::Contact;
+use crate::kafka::tools::Tools;
 use crate::metrics::Metrics;
 
 /// A mirror, as all of its jobs see it. Clones share everything.
@@ -57,6 +58,14 @@ impl fmt::Debug for MirrorContext {
 }
 
 impl MirrorContext {
+    /// The commands for one cluster, for messages to operators.
+    pub(super) fn tools(&self, side: Side) -> Tools {
+        match side {
+            Side::Source => self.source.tools(),
+            Side::Destination => self.destination.tools(),
+        }
+    }
+
     /// True if the source is the cluster that the mirror was begun with, and the mirror has a topic whose desired state fits.
     pub(super) fn has_topic(&self, fits: impl Fn(DesiredState) -> bool) -> bool {
         let model = self.states.model();

@@ -10,7 +10,6 @@ use tracing::info;
 use super::context::MirrorContext;
 use super::groups::records::{Change, Recorded};
 use super::jobs::RoundError;
-use super::rights::grant;
 use super::rounds::{Round, Schedule, rounds};
 use crate::config::NameFilter;
 use crate::domain::groups::config_changes;
@@ -143,7 +142,7 @@ impl Job {
                         info!(
                             mirror = %self.context.mirror, %group,
                             "truemirror copies no configs of a group without DescribeConfigs on it; {}",
-                            grant(Side::Source, "DescribeConfigs", "--group '*'")
+                            self.context.source.tools().remedy(&["DescribeConfigs"], &["--group", "*"])
                         );
                     }
                 }
@@ -201,9 +200,10 @@ impl Job {
     /// Keeps a refusal for the outcome of the round. `operation` is the ACL operation that the request needs.
     fn refused(&mut self, side: Side, group: &str, operation: &str, refusal: &Refusal) {
         let message = format!("configs of group {group} at the {side}: {refusal}");
+        let tools = self.context.tools(side);
         self.failure.get_or_insert_with(|| match refusal.code {
             ErrorCode::GROUP_AUTHORIZATION_FAILED => {
-                let remedy = grant(side, operation, &format!("--group {group}"));
+                let remedy = tools.remedy(&[operation], &["--group", group]);
                 RoundError::Failed(format!("{message}; {remedy}"))
             }
             code if passes(code) => RoundError::Passing(message),

@@ -13,7 +13,6 @@ pub(crate) mod listing;
 pub mod quotas;
 pub mod read_only;
 pub(crate) mod removals;
-mod rights;
 mod rounds;
 mod source_topics;
 mod super_user;

@@ -12,12 +12,12 @@ use crate::domain::error_chain::chain;
 use crate::domain::state_topic::state::DesiredState;
 use crate::domain::status::JobName;
 use crate::kafka::admin::AdminError;
-use crate::kafka::cluster::{Lane, Side};
+use crate::kafka::cluster::Lane;
 use crate::kafka::connection::RequestError;
 use crate::kafka::quotas::{alter_quotas, describe_quotas};
+use crate::kafka::tools::Tools;
 use crate::sync::context::MirrorContext;
 use crate::sync::jobs::RoundError;
-use crate::sync::rights::grant;
 use crate::sync::rounds::{Round, Schedule, rounds};
 use crate::wire::error_code::ErrorCode;
 
@@ -75,19 +75,28 @@ impl Job {
         let wanted = match describe_quotas(&source, limit).await {
             Ok(wanted) => wanted,
             Err(AdminError::Request(RequestError::UnsupportedVersion(_))) => return Ok(false),
-            Err(error) => return Err(round_error(&error, Side::Source, "DescribeConfigs")),
+            Err(error) => {
+                return Err(round_error(
+                    &error,
+                    &self.context.source.tools(),
+                    "DescribeConfigs",
+                ));
+            }
         };
         let destination = self.context.destination.any(Lane::Control).await;
         let destination = destination.map_err(RoundError::unreached)?;
         let here = describe_quotas(&destination, limit)
             .await
-            .map_err(|error| round_error(&error, Side::Destination, "DescribeConfigs"))?;
+            .map_err(|error| {
+                round_error(&error, &self.context.destination.tools(), "DescribeConfigs")
+            })?;
         let changes = quota_changes(&wanted, &here, &self.client_id);
         if changes.is_empty() {
             return Ok(true);
         }
         let altered = alter_quotas(&destination, &changes, limit).await;
-        let unaltered = |error| round_error(&error, Side::Destination, "AlterConfigs");
+        let unaltered =
+            |error| round_error(&error, &self.context.destination.tools(), "AlterConfigs");
         let altered = altered.map_err(|error| unaltered(AdminError::Request(error)))?;
         let mut refused = None;
         for (entity, outcome) in altered {
@@ -117,8 +126,8 @@ impl Job {
 }
 
 /// The error as a message, with a remedy for the operator. `operation` is the ACL operation that the request needs.
-fn round_error(error: &AdminError, side: Side, operation: &str) -> RoundError {
-    let message = chain(error);
+fn round_error(error: &AdminError, tools: &Tools, operation: &str) -> RoundError {
+    let (side, message) = (tools.side(), chain(error));
     match error {
         AdminError::Request(RequestError::UnsupportedVersion(_)) => RoundError::Failed(format!(
             "the {side}: {message}; bring its Kafka up to date, or set mirror.quotas.sync = false"
@@ -129,7 +138,7 @@ fn round_error(error: &AdminError, side: Side, operation: &str) -> RoundError {
         AdminError::Refused { refusal, .. }
             if refusal.code == ErrorCode::CLUSTER_AUTHORIZATION_FAILED =>
         {
-            let remedy = grant(side, operation, "--cluster");
+            let remedy = tools.remedy(&[operation], &["--cluster"]);
             RoundError::Failed(format!("the {side}: {message}; {remedy}"))
         }
         AdminError::Refused { .. } => RoundError::Failed(format!("the {side}: {message}")),
@@ -140,6 +149,7 @@ fn round_error(error: &AdminError, side: Side, operation: &str) -> RoundError {
 mod tests {
     use super::*;
     use crate::kafka::admin::Refusal;
+    use crate::kafka::cluster::Side;
 
     #[test]
     fn an_authorization_error_names_the_command_that_grants_the_right() {
@@ -166,7 +176,11 @@ mod tests {
                 vec!["the source: ", "words"],
             ),
         ] {
-            let failure = round_error(&refused(code), Side::Source, "DescribeConfigs");
+            let failure = round_error(
+                &refused(code),
+                &Tools::example(Side::Source),
+                "DescribeConfigs",
+            );
             let RoundError::Failed(text) = failure else {
                 panic!("{failure:?}");
             };

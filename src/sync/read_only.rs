@@ -28,6 +28,7 @@ use crate::kafka::acls::{ACLS_AT_ONCE, create_acls, delete_acls, describe_acls_l
 use crate::kafka::admin::Refusal;
 use crate::kafka::cluster::Lane;
 use crate::kafka::connection::Connection;
+use crate::kafka::tools::Tools;
 use crate::sync::jobs::RoundError;
 use crate::sync::rounds::{Round, Schedule, rounds};
 use crate::wire::error_code::ErrorCode;
@@ -57,11 +58,11 @@ pub struct ReadOnly {
 }
 
 /// An error that names the first of several refusals.
-fn refused(what: &str, refused: &[(&Arc<str>, Refusal)]) -> Result<(), AclError> {
+fn refused(tools: &Tools, what: &str, refused: &[(&Arc<str>, Refusal)]) -> Result<(), AclError> {
     let Some((topic, refusal)) = refused.first() else {
         return Ok(());
     };
-    let remedy = remedy(refusal);
+    let remedy = remedy(tools, refusal);
     Err(AclError::Round(RoundError::Failed(format!(
         "the destination refuses to {what} {}: {refusal} ({} topics){remedy}",
         rule(topic),
@@ -99,7 +100,8 @@ impl ReadOnly {
                 continue;
             }
             let responses = create_acls(connection, &rules, self.context.request_timeout).await;
-            let responses = responses.map_err(|error| at_destination(&error))?;
+            let responses =
+                responses.map_err(|error| at_destination(&self.context.destination, &error))?;
             let (mut not_there, mut refusals) = (Vec::new(), Vec::new());
             for (topic, response) in ours.iter().zip(responses) {
                 match response {
@@ -122,7 +124,7 @@ impl ReadOnly {
                     "mirrored topics are read-only: an ACL denies Write to everybody except super users"
                 );
             }
-            refused("create", &refusals)?;
+            refused(&self.context.destination.tools(), "create", &refusals)?;
         }
         Ok(())
     }
@@ -142,12 +144,15 @@ impl ReadOnly {
                     warn!(
                         mirror = %self.context.mirror, topics = ?some,
                         "topics are writable: the destination has no authorizer any more. If you enable an authorizer again, old ACLs may \
-                         deny Write on these topics to User:*. Look for them with kafka-acls.sh --list"
+                         deny Write on these topics to User:*. Look for them with {} --list",
+                        self.context.destination.tools().command("kafka-acls.sh")
                     );
                     self.forget(some.to_vec()).await?;
                     continue;
                 }
-                responses => responses.map_err(|error| at_destination(&error))?,
+                responses => {
+                    responses.map_err(|error| at_destination(&self.context.destination, &error))?
+                }
             };
             let (mut gone, mut refusals) = (Vec::new(), Vec::new());
             for (topic, response) in some.iter().zip(responses) {
@@ -164,7 +169,7 @@ impl ReadOnly {
                 );
             }
             self.forget(gone).await?;
-            refused("remove", &refusals)?;
+            refused(&self.context.destination.tools(), "remove", &refusals)?;
         }
         Ok(())
     }
@@ -181,8 +186,7 @@ impl ReadOnly {
             match self.context.destination.broker(leader, Lane::Control).await {
                 Ok(connection) => {
                     let is_gone = |there: &BTreeSet<AclRule>| there.is_disjoint(&rules);
-                    let timeout = self.context.request_timeout;
-                    wait_for_rules(&connection, &rules, is_gone, timeout).await?;
+                    wait_for_rules(&self.context, &connection, &rules, is_gone).await?;
                 }
                 Err(error) => {
                     debug!(mirror = %self.context.mirror, broker = %leader, error = %chain(&error), "a broker cannot be asked");
@@ -403,7 +407,7 @@ impl Job {
             let timeout = self.context.request_timeout;
             let like = rule(&"".into());
             let there = describe_acls_like(&connection, &like, true, timeout).await;
-            there.map_err(|error| at_destination(&error))?
+            there.map_err(|error| at_destination(&self.context.destination, &error))?
         } else {
             BTreeSet::new()
         };
@@ -460,7 +464,8 @@ mod tests {
             code,
             message: None,
         };
-        assert_eq!(refused("create", &[]), Ok(()));
+        let tools = Tools::example(Side::Destination);
+        assert_eq!(refused(&tools, "create", &[]), Ok(()));
         for (code, remedy) in [
             (
                 ErrorCode::CLUSTER_AUTHORIZATION_FAILED,
@@ -471,7 +476,7 @@ mod tests {
                 "POLICY_VIOLATION (44) (1 topics)",
             ),
         ] {
-            let logged = refused("create", &[(&topic, refusal(code))]);
+            let logged = refused(&tools, "create", &[(&topic, refusal(code))]);
             let Err(AclError::Round(RoundError::Failed(message))) = logged else {
                 panic!("{logged:?}");
             };

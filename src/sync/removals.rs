@@ -9,7 +9,6 @@ use tokio::time::{Instant, timeout, timeout_at};
 use tokio_util::sync::CancellationToken;
 
 use super::context::MirrorContext;
-use super::rights::grant_all;
 use crate::coordinator::{Earlier, ReadModel, read_elsewhere};
 use crate::domain::failback::recreate::OnDivergence;
 use crate::domain::state_topic::state::DesiredState;
@@ -88,7 +87,7 @@ impl Previews {
                     .await
                     .unwrap_or_else(|_| Err(late()))
                 {
-                    Ok(removal) => removal.map(|removal| described(name, removal)),
+                    Ok(removal) => removal.map(|removal| described(&self.context, name, removal)),
                     Err(Unknown(reason)) => Some(TopicRemoval {
                         topic_name: name,
                         reason: reason.into(),
@@ -217,7 +216,7 @@ impl Previews {
     }
 }
 
-fn described(topic_name: Arc<str>, removal: Removal) -> TopicRemoval {
+fn described(context: &MirrorContext, topic_name: Arc<str>, removal: Removal) -> TopicRemoval {
     let number = |count: u64| i64::try_from(count).unwrap_or(i64::MAX);
     let cuts = removal.cuts.iter().map(|(index, cut)| PartitionCut {
         partition_index: *index,
@@ -226,6 +225,7 @@ fn described(topic_name: Arc<str>, removal: Removal) -> TopicRemoval {
         records: number(cut.records),
     });
     let obstacles = removal.obstacles.iter();
+    let (source, destination) = (&context.source, &context.destination);
     TopicRemoval {
         topic_name,
         reason: removal.reason.into(),
@@ -233,6 +233,8 @@ fn described(topic_name: Arc<str>, removal: Removal) -> TopicRemoval {
         is_exact: removal.amount.is_exact,
         only_at_destination: number(removal.amount.only_at_destination),
         cuts: cuts.collect(),
-        obstacles: obstacles.map(|one| one.message(grant_all).into()).collect(),
+        obstacles: obstacles
+            .map(|one| one.message(source, destination).into())
+            .collect(),
     }
 }

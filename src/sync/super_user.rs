@@ -66,10 +66,10 @@ impl MirrorContext {
                 let message = "it may not describe ACLs";
                 return Ok(Principal::Ordinary(message.to_owned()));
             }
-            looked => looked.map_err(|error| at_destination(&error))?,
+            looked => looked.map_err(|error| at_destination(&self.destination, &error))?,
         };
         let seen = no_super_user(&connection, &group, timeout).await;
-        if let Some(message) = seen.map_err(|error| at_destination(&error))? {
+        if let Some(message) = seen.map_err(|error| at_destination(&self.destination, &error))? {
             return Ok(Principal::Ordinary(message));
         }
         let mirror = Arc::clone(&self.mirror);
@@ -91,7 +91,9 @@ impl MirrorContext {
         rule: &AclRule,
     ) -> Result<Principal, AclError> {
         let created = create_acls(connection, std::slice::from_ref(rule), self.request_timeout);
-        let created = created.await.map_err(|error| at_destination(&error))?;
+        let created = created
+            .await
+            .map_err(|error| at_destination(&self.destination, &error))?;
         if let Some(Err(refusal)) = created.into_iter().next() {
             if refusal.code == ErrorCode::CLUSTER_AUTHORIZATION_FAILED {
                 let message = "it may not create ACLs";
@@ -135,12 +137,12 @@ impl MirrorContext {
     ) -> Result<bool, AclError> {
         let rules = BTreeSet::from([rule.clone()]);
         let goes_by = |there: &BTreeSet<AclRule>| there.contains(rule);
-        wait_for_rules(connection, &rules, goes_by, self.request_timeout).await?;
+        wait_for_rules(self, connection, &rules, goes_by).await?;
         let may = may_describe_group(connection, group, self.request_timeout).await;
-        let may = may.map_err(|error| at_destination(&error))?;
+        let may = may.map_err(|error| at_destination(&self.destination, &error))?;
         // The response counts only if the ACL existed before and after it.
         let there = describe_acls_like(connection, rule, false, self.request_timeout).await;
-        let there = there.map_err(|error| at_destination(&error))?;
+        let there = there.map_err(|error| at_destination(&self.destination, &error))?;
         if !there.contains(rule) {
             return Err(retriable(format!("somebody has removed {rule}")));
         }
@@ -171,7 +173,7 @@ impl MirrorContext {
             }
             // Without an authorizer there are no rules.
             Err(error) if error.code() == Some(ErrorCode::SECURITY_DISABLED) => {}
-            Err(error) => return Err(at_destination(&error)),
+            Err(error) => return Err(at_destination(&self.destination, &error)),
         }
         let mirror = Arc::clone(&self.mirror);
         Ok(self.states.forget_acls(mirror, rules.to_vec()).await?)
@@ -180,10 +182,10 @@ impl MirrorContext {
 
 /// Waits until the ACLs that a broker applies are as they should be. `rules` may differ only in the name of their resource.
 pub(super) async fn wait_for_rules(
+    context: &MirrorContext,
     connection: &Connection,
     rules: &BTreeSet<AclRule>,
     is_as_it_should_be: impl Fn(&BTreeSet<AclRule>) -> bool + Send,
-    request_timeout: Duration,
 ) -> Result<(), AclError> {
     let Some(first) = rules.first() else {
         return Ok(());
@@ -192,8 +194,9 @@ pub(super) async fn wait_for_rules(
     let deadline = Instant::now() + APPLIED_WITHIN;
     let mut polls = 0_u32;
     loop {
-        let there = describe_acls_like(connection, first, of_any_name, request_timeout).await;
-        let there = there.map_err(|error| at_destination(&error))?;
+        let there =
+            describe_acls_like(connection, first, of_any_name, context.request_timeout).await;
+        let there = there.map_err(|error| at_destination(&context.destination, &error))?;
         if is_as_it_should_be(&there) {
             return Ok(());
         }

@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use super::grants::{Kind, Rights, Scope};
 use super::permissions::{DESCRIBE, READ, lacks, missing};
 use super::report::{CheckReport, some};
 use crate::cli::survey::{Connected, Pair};
@@ -53,7 +54,7 @@ pub(super) async fn check(pair: &Pair<'_>, report: &mut CheckReport) {
         }
     }
     let groups: Vec<Arc<str>> = groups.into_iter().collect();
-    check_visible(label, &groups, source, report).await;
+    check_visible(pair, &groups, report).await;
     if !groups.is_empty() {
         check_commit_right(label, &groups, destination, report).await;
     }
@@ -124,28 +125,41 @@ async fn configs(pair: &Pair<'_>, report: &mut CheckReport) -> Result<(), GroupC
 }
 
 /// Brokers silently leave out groups without Describe.
-async fn check_visible(
-    label: &str,
-    groups: &[Arc<str>],
-    source: &Connected,
-    report: &mut CheckReport,
-) {
-    let rights = source.rights().await;
-    let sees_all = rights.is_ok_and(|rights| missing(rights, &[DESCRIBE]).is_empty());
-    let found = match groups.len() {
-        0 => "no group matches".to_owned(),
-        count => format!("{count} groups match: {}", some(groups)),
-    };
-    if sees_all || !groups.is_empty() {
-        report.ok(CHECK, label, found);
-    } else {
-        report.warn(
-            CHECK,
-            label,
-            format!("{found}; truemirror sees only groups for which it has Describe"),
-            source.tools.grant(&["Describe"], &["--group", "'*'"]),
-        );
+async fn check_visible(pair: &Pair<'_>, groups: &[Arc<str>], report: &mut CheckReport) {
+    let (label, source) = (pair.mirror.name.as_str(), pair.source);
+    if !groups.is_empty() {
+        let found = format!("{} groups match: {}", groups.len(), some(groups));
+        return report.ok(CHECK, label, found);
     }
+    let scopes = Scope::of_all(&pair.mirror.groups.filter.include);
+    if sees_all(source, &scopes).await {
+        return report.ok(CHECK, label, "no group matches");
+    }
+    let mut rights = Rights::default();
+    rights.add(Kind::Group, &scopes, &[DESCRIBE]);
+    report.warn(
+        CHECK,
+        label,
+        "no group matches; truemirror sees only groups for which it has Describe",
+        rights.commands(&source.tools).join("; "),
+    );
+}
+
+/// True if the source would list every group of these scopes.
+async fn sees_all(source: &Connected, scopes: &[Scope]) -> bool {
+    let rights = source.rights().await;
+    if rights.is_ok_and(|rights| missing(rights, &[DESCRIBE]).is_empty()) {
+        return true;
+    }
+    let Ok(connection) = source.any().await else {
+        return false;
+    };
+    let names: Vec<Arc<str>> = scopes.iter().map(|scope| scope.example().into()).collect();
+    let described = describe_groups(&connection, &names, source.timeout).await;
+    described.is_ok_and(|groups| {
+        let mut codes = groups.iter().map(|group| ErrorCode(group.error_code));
+        codes.all(|code| code != ErrorCode::GROUP_AUTHORIZATION_FAILED)
+    })
 }
 
 /// Checks at the coordinators of the groups whether truemirror may commit offsets.

@@ -4,6 +4,7 @@
 mod acls_and_quotas;
 mod clusters;
 mod divergence;
+mod grants;
 mod group;
 mod groups;
 mod ports;
@@ -18,7 +19,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use self::clusters::connect;
-pub use self::report::{CheckReport, Row, Verdict};
+pub use self::grants::{GrantFlags, Grants, grants};
+pub use self::report::{CheckReport, Findings, Row, Verdict};
 use super::mirrors::Endpoint;
 use super::plan::{self, Action};
 use super::survey::topics::{MirrorTopics, plan_topics};
@@ -31,6 +33,11 @@ use crate::kafka::permissions;
 
 /// Checks everything that the daemon needs. A silent cluster takes at most a few times `connect_timeout` and `request_timeout`.
 pub async fn check(config: &Config) -> CheckReport {
+    check_with(config, &GrantFlags::default()).await.report
+}
+
+/// Does the same, and makes a script for each cluster that lacks a right.
+pub async fn check_with(config: &Config, flags: &GrantFlags) -> Findings {
     let mut report = CheckReport::default();
     let mirrors = config.mirrors.len();
     report.ok("configuration", "all", format!("mirrors: {mirrors}"));
@@ -51,31 +58,35 @@ pub async fn check(config: &Config) -> CheckReport {
     let mut mirrors: Vec<_> = config.mirrors.iter().enumerate().collect();
     mirrors.sort_by(|(_, one), (_, other)| one.name.cmp(&other.name));
     let (mut taken, mut rows) = (BTreeMap::new(), BTreeMap::new());
+    let mut reached = Vec::new();
     for (place, mirror) in mirrors {
         let mut report = CheckReport::default();
         let there = destination
             .as_ref()
             .map(|destination| (destination, &states));
-        check_mirror(config, mirror, there, &mut taken, &mut report).await;
+        let source = check_mirror(config, mirror, there, &mut taken, &mut report).await;
+        reached.extend(source.map(|source| (Endpoint::source(config, mirror), source)));
         rows.insert(place, report.rows);
     }
     report.rows.extend(rows.into_values().flatten());
-    if let Some(destination) = destination {
-        destination.cluster.close().await;
+    reached.extend(destination.map(|connected| (Endpoint::destination(config), connected)));
+    let has_findings = report.rows.iter().any(|row| row.result != Verdict::Ok);
+    let scripts = grants::lacking(config, flags, &reached, has_findings).await;
+    for (_, connected) in &reached {
+        connected.cluster.close().await;
     }
-    report
+    Findings { report, scripts }
 }
 
-/// Checks one mirror. `taken` maps topics to the earlier mirrors that would begin with them.
+/// Checks one mirror, and returns its source if it responds. `taken` maps topics to the earlier mirrors that would begin with them.
 async fn check_mirror(
     config: &Config,
     mirror: &Mirror,
     there: Option<(&Connected, &ReadModel)>,
     taken: &mut BTreeMap<Arc<str>, Arc<str>>,
     report: &mut CheckReport,
-) {
-    let source = connect(Endpoint::source(config, mirror), &mirror.name, report).await;
-    let Some(source) = source else { return };
+) -> Option<Connected> {
+    let source = connect(Endpoint::source(config, mirror), &mirror.name, report).await?;
     identity(
         mirror,
         &source,
@@ -105,7 +116,7 @@ async fn check_mirror(
             existing_topics(&pair, &planned, report).await;
         }
     }
-    source.cluster.close().await;
+    Some(source)
 }
 
 /// Topics that already exist at the destination: `run` may refuse or delete them.

@@ -65,6 +65,10 @@ pub(super) async fn check(
     let silent = silent.filter_map(|(tp, ends)| Some((tp, ends.as_ref().err()?)));
     let silent: BTreeMap<_, _> = silent.collect();
     if let Some((name, message)) = silent.first_key_value() {
+        let tools = match copies.contains_key(*name) {
+            true => &destination.tools,
+            false => &source.tools,
+        };
         report.warn(
             CHECK,
             label,
@@ -72,7 +76,10 @@ pub(super) async fn check(
                 "cannot read the ends of the logs of {} partitions, such as {name}: {message}",
                 silent.len()
             ),
-            "look at the topics with kafka-topics.sh --describe",
+            format!(
+                "look at the topic with {}",
+                tools.describe_topic(&name.topic)
+            ),
         );
     }
     let mut topics: BTreeMap<Arc<str>, Vec<Prefix>> = BTreeMap::new();

@@ -104,7 +104,7 @@ fn warn_of_lockout(pair: &Pair<'_>, rules: &BTreeSet<AclRule>, report: &mut Chec
         );
         let remedy = format!(
             "nothing if allow.everyone.if.no.acl.found=false; else allow the readers first: {} --add --allow-principal \
-             User:<reader> --operation Read --topic {first}",
+             \"User:${{READER:?}}\" --operation Read --topic {first}",
             destination.tools.command("kafka-acls.sh")
         );
         report.warn(CHECK, &mirror.name, found, remedy);

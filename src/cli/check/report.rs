@@ -4,6 +4,7 @@ use std::fmt;
 
 use serde::Serialize;
 
+use super::grants::Script;
 use crate::cli::output::{abridged, framed_table};
 use crate::cli::survey::SurveyError;
 use crate::kafka::cluster::Side;
@@ -131,6 +132,31 @@ impl fmt::Display for CheckReport {
             count(Verdict::Warn),
             count(Verdict::Fail)
         )
+    }
+}
+
+/// The report, and the scripts that grant missing rights.
+#[derive(Clone, Debug, Serialize)]
+pub struct Findings {
+    /// The table.
+    #[serde(flatten)]
+    pub report: CheckReport,
+    #[serde(rename = "grants")]
+    pub(super) scripts: Vec<Script>,
+}
+
+impl fmt::Display for Findings {
+    /// The scripts stand below the table, because a table breaks their lines.
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}", self.report)?;
+        for script in &self.scripts {
+            write!(f, "\n\n{script}")?;
+        }
+        if !self.scripts.is_empty() {
+            let hint = "# --for drill,failback adds the rights for drills and for the way back. --grants prints only the commands";
+            write!(f, "\n\n{hint}")?;
+        }
+        Ok(())
     }
 }
 

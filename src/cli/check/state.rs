@@ -5,16 +5,13 @@ use std::sync::Arc;
 
 use super::permissions::{
     ALTER, CLUSTER_ACTION, DESCRIBE, DESCRIBE_CONFIGS, Operation, READ, WRITE, allowed, missing,
+    takes_markers_with_alter,
 };
 use super::report::CheckReport;
 use crate::cli::survey::Connected;
 use crate::cli::survey::state::{creation, errors};
 use crate::config;
 use crate::domain::error_chain::chain;
-use crate::wire::api::groups::FindCoordinatorRequest;
-
-/// Brokers support this version of FindCoordinator since Kafka 3.8. They do not report their own version.
-const SINCE_3_8: i16 = 5;
 
 const TOPIC: &str = "state topic";
 const PERMISSIONS: &str = "state topic permissions";
@@ -39,7 +36,10 @@ pub(super) async fn topic(
             existing(state, topic.partitions.len(), destination, report).await
         }
         Some(topic) => {
-            let remedy = "look at the topic with kafka-topics.sh --describe";
+            let remedy = format!(
+                "look at the topic with {}",
+                destination.tools.describe_topic(&name)
+            );
             return report.fail(TOPIC, SIDE, format!("{name}: {}", topic.error), remedy);
         }
         // The first start of `run` creates the topic.
@@ -115,8 +115,7 @@ pub(super) async fn markers(destination: &Connected, report: &mut CheckReport) {
     let Some((_, connection)) = destination.brokers.first() else {
         return;
     };
-    let version = connection.version_of::<FindCoordinatorRequest>();
-    let enough: &[Operation] = if version.is_ok_and(|version| version >= SINCE_3_8) {
+    let enough: &[Operation] = if takes_markers_with_alter(connection) {
         &[ALTER, CLUSTER_ACTION]
     } else {
         &[CLUSTER_ACTION]

@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use super::grants::{Kind, ORIGINAL, Rights, Scope};
 use super::permissions::{
     ALTER, ALTER_CONFIGS, DELETE, DESCRIBE, DESCRIBE_CONFIGS, Operation, READ, WRITE, allowed,
     missing,
@@ -12,11 +13,11 @@ use super::prefix;
 use super::report::{CheckReport, some};
 use crate::cli::survey::topics::{MirrorTopics, Topic, TopicPlan, count};
 use crate::cli::survey::{Connected, Pair, SurveyError};
-use crate::cli::tools::Tools;
 use crate::config::{Mirror, NamePatterns};
 use crate::domain::error_chain::chain;
 use crate::domain::topics::desired::{Step, may_be_mirrored, next_step};
 use crate::kafka::cluster::{Lane, Metadata, TopicMetadata};
+use crate::kafka::tools::Tools;
 
 /// Checks every topic that the mirror's filter matches.
 pub(super) async fn check(pair: &Pair<'_>, planned: &MirrorTopics, report: &mut CheckReport) {
@@ -108,14 +109,11 @@ fn planned_topics<'t>(
     }
 }
 
-/// The resource name for `kafka-acls.sh`: the topic if the pattern is a plain name, else all topics.
-fn acl_resource(pattern: &str) -> &str {
-    let of_a_name = |c: char| c.is_ascii_alphanumeric() || "._-".contains(c);
-    if pattern.chars().all(of_a_name) {
-        pattern
-    } else {
-        "'*'"
-    }
+/// The commands that let truemirror read the topics of a pattern.
+fn grant_pattern(tools: &Tools, pattern: &str) -> String {
+    let mut rights = Rights::default();
+    rights.add(Kind::Topic, &Scope::of(pattern), ORIGINAL);
+    rights.commands(tools).join("; ")
 }
 
 /// The topics to mirror. Adds a row for each pattern without a match.
@@ -139,7 +137,7 @@ fn matching(
                 format!(
                     "nothing if the topic is created later; else correct the pattern (it must match the whole name), or let truemirror \
                      see the topic: {}",
-                    tools.grant(&["Read", "Describe", "DescribeConfigs"], &["--topic", acl_resource(text)])
+                    grant_pattern(tools, text)
                 ),
             );
         }
@@ -158,7 +156,7 @@ fn matching(
                 "nothing; to remove this row, add the topic to mirror.topics.exclude",
             );
         } else if !topic.error.is_none() {
-            let remedy = "look at the topic with kafka-topics.sh --describe";
+            let remedy = format!("look at the topic with {}", tools.describe_topic(name));
             report.fail("topics", label, format!("{name}: {}", topic.error), remedy);
         } else {
             matched.insert(Arc::clone(name), topic.clone());
@@ -198,8 +196,7 @@ async fn permissions(
     let (mirror, source, destination) = (pair.mirror, pair.source, pair.destination);
     let label = mirror.name.as_str();
     let all: Vec<Arc<str>> = matched.keys().cloned().collect();
-    let to_read = [READ, DESCRIBE, DESCRIBE_CONFIGS];
-    check_rights(source, "source permissions", label, &all, &to_read, report).await;
+    check_rights(source, "source permissions", label, &all, ORIGINAL, report).await;
 
     let there = |name: &Arc<str>| destination.metadata.topics.get(name);
     let (growing, settled): (Vec<_>, Vec<_>) = all

@@ -7,13 +7,13 @@ use std::sync::Arc;
 use super::rows::{Action, Row};
 use crate::cli::survey::topics::MirrorTopics;
 use crate::cli::survey::{Pair, SurveyError};
-use crate::cli::tools::Tools;
 use crate::domain::access::acls::AclRule;
 use crate::domain::state_topic::values::TopicValue;
 use crate::domain::topics::read_only::{
     AclAction, ReadOnlyPolicy, acl_action, probe_group, rule, topic_of,
 };
 use crate::kafka::acls::no_super_user;
+use crate::kafka::tools::Tools;
 
 const WHAT: &str = "read-only acl";
 
@@ -129,15 +129,13 @@ fn new_row(mirror: &str, topic: &Arc<str>, there: &BTreeSet<AclRule>, tools: &To
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::config::Security;
     use crate::domain::access::acls::tests::rule as allow_read;
-    use crate::domain::address::Address;
+    use crate::kafka::cluster::Side;
 
     const COMMAND: &str = "kafka-acls.sh --bootstrap-server b:9092 --remove --force --deny-principal 'User:*' --operation Write --topic t";
 
     fn tools() -> Tools {
-        let server = "b:9092".parse::<Address>().unwrap();
-        Tools::new(&[server], &Security::default())
+        Tools::example(Side::Destination)
     }
 
     #[test]

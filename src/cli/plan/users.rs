@@ -6,10 +6,10 @@ use std::sync::Arc;
 
 use super::rows::{Action, Row};
 use crate::cli::survey::{Connected, Pair, SurveyError};
-use crate::cli::tools::Tools;
 use crate::kafka::admin::AdminError;
 use crate::kafka::connection::RequestError;
 use crate::kafka::quotas::describe_scram_users;
+use crate::kafka::tools::Tools;
 
 const WHAT: &str = "SCRAM user";
 
@@ -70,8 +70,7 @@ fn missing_users(mirror: &str, source: &Users, destination: &Users, tools: &Tool
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::config::Security;
-    use crate::domain::address::Address;
+    use crate::kafka::cluster::Side;
 
     #[test]
     fn a_missing_credential_shows_the_command_that_creates_it() {
@@ -90,8 +89,7 @@ mod tests {
             ("carol", &["SCRAM-SHA-512"]),
             ("dave", &["SCRAM-SHA-512"]),
         ]);
-        let server = "b:9092".parse::<Address>().unwrap();
-        let tools = Tools::new(&[server], &Security::default());
+        let tools = Tools::example(Side::Destination);
         let rows = missing_users("m", &source, &destination, &tools);
         let named: Vec<_> = rows
             .iter()

@@ -11,7 +11,6 @@ use std::time::Duration;
 use futures::future::join_all;
 
 use super::mirrors::Endpoint;
-use super::tools::Tools;
 use crate::config::{Config, Mirror};
 use crate::coordinator::ReadModel;
 use crate::domain::access::acls::AclRule;
@@ -24,6 +23,7 @@ use crate::kafka::cluster::{Cluster, ClusterOptions, Lane, Metadata, Side, Topic
 use crate::kafka::connect::ConnectError;
 use crate::kafka::connection::{Connection, RequestError};
 use crate::kafka::quotas::describe_quotas;
+use crate::kafka::tools::Tools;
 use crate::removal;
 use crate::wire::error_code::ErrorCode;
 
@@ -101,11 +101,11 @@ pub(super) async fn connect(endpoint: Endpoint<'_>) -> Result<Connected, SurveyE
     }
     brokers.sort_by_key(|(id, _)| metadata.controller != Some(*id));
     Ok(Connected {
+        tools: cluster.tools(),
         cluster,
         metadata,
         brokers,
         silent,
-        tools: Tools::new(endpoint.servers, endpoint.security),
         timeout: endpoint.connection.request_timeout,
     })
 }
@@ -189,9 +189,6 @@ pub(super) struct Pair<'p> {
 impl Pair<'_> {
     /// An obstacle to a deletion or a cut, with the command that removes it.
     pub(super) fn explain(&self, error: &removal::Obstacle) -> String {
-        error.message(|side, operations, resources| match side {
-            Side::Source => self.source.tools.grant(operations, resources),
-            Side::Destination => self.destination.tools.grant(operations, resources),
-        })
+        error.message(&self.source.cluster, &self.destination.cluster)
     }
 }

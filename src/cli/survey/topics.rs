@@ -291,6 +291,7 @@ fn creation_remedy(error: &AdminError, destination: &Connected, topic: &str) -> 
                 "Read",
                 "Delete",
                 "Describe",
+                "Alter",
                 "AlterConfigs",
                 "DescribeConfigs",
             ];

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use crate::domain::topics::rescue::shortened;
 
 /// How the names of all topics of drills begin.
-const PREFIX: &str = "truemirror-drill-";
+pub(crate) const PREFIX: &str = "truemirror-drill-";
 
 /// The most characters of a canary topic: the name of its state topic is a little longer.
 const LONGEST: usize = 240;

@@ -8,6 +8,7 @@ use tracing::warn;
 use crate::domain::append::AppendFailure;
 use crate::domain::partition::{Cause, Event};
 use crate::domain::types::ProducerId;
+use crate::kafka::tools::Tools;
 use crate::mirror::context::Context;
 use crate::mirror::effects::Effects;
 use crate::mirror::partition::Partition;
@@ -56,6 +57,13 @@ pub(crate) fn failed(
                 }
             });
         }
+        AppendFailure::FillDenied { code, .. }
+            if ErrorCode(*code) == ErrorCode::CLUSTER_AUTHORIZATION_FAILED =>
+        {
+            let tools = cx.parts.destination.tools();
+            let command = tools.grant(&["ClusterAction"], &["--cluster"]);
+            ("fill", format!("{reason}: {command}"), Cause::Passing)
+        }
         AppendFailure::EpochsUsedUp(_) => {
             return partition.on(Event::ProducerIdExhausted, cx, effects);
         }
@@ -66,7 +74,7 @@ pub(crate) fn failed(
                 .unwrap_or_default();
             let reason = format!(
                 "the destination refuses the batch at offset {offset}: {code}{message}; {}",
-                remedy(code)
+                remedy(code, &cx.parts.destination.tools(), &name.topic)
             );
             ("refused", reason, Cause::Passing)
         }
@@ -109,8 +117,8 @@ pub(crate) fn foreign_writer_read(
 }
 
 /// The remedy for operators if the destination refuses a batch with `code`.
-fn remedy(code: ErrorCode) -> &'static str {
-    match code {
+fn remedy(code: ErrorCode, tools: &Tools, topic: &str) -> String {
+    let text = match code {
         ErrorCode::MESSAGE_TOO_LARGE | ErrorCode::RECORD_LIST_TOO_LARGE => {
             "raise max.message.bytes of the topic on the destination"
         }
@@ -123,15 +131,18 @@ fn remedy(code: ErrorCode) -> &'static str {
              9223372036854775807"
         }
         ErrorCode::TOPIC_AUTHORIZATION_FAILED => {
-            "grant WRITE on the destination topic to truemirror's principal; with mirror.read_only = \"acl\", also add the principal to \
-             super.users of all destination brokers"
+            return format!(
+                "{}; with mirror.read_only = \"acl\", also add the principal to super.users of all destination brokers",
+                tools.remedy(&["Write"], &["--topic", topic])
+            );
         }
         ErrorCode::CLUSTER_AUTHORIZATION_FAILED => {
-            "grant IDEMPOTENT_WRITE on the destination cluster to truemirror's principal"
+            return tools.remedy(&["IdempotentWrite"], &["--cluster"]);
         }
         ErrorCode::POLICY_VIOLATION => {
             "a policy of the destination brokers forbids the batch; ask the administrators of these brokers"
         }
         _ => "look at the destination broker's log",
-    }
+    };
+    text.to_owned()
 }

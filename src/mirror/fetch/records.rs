@@ -118,9 +118,9 @@ fn refused(
             });
         }
         (ErrorCode::TOPIC_AUTHORIZATION_FAILED, _) => {
-            let reason = format!(
-                "the source refuses Fetch with {code}; grant READ on the source topic to truemirror's principal"
-            );
+            let tools = cx.parts.source.tools();
+            let remedy = tools.remedy(&["Read"], &["--topic", &name.topic]);
+            let reason = format!("the source refuses Fetch with {code}; {remedy}");
             partition.fail("refused", reason, Cause::Passing, cx, effects);
         }
         _ => {

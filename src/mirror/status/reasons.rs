@@ -206,10 +206,11 @@ fn open_transaction(partition: &Partition, cx: &Context) -> Option<String> {
         let at = UNIX_EPOCH + Duration::from_millis(u64::try_from(ms).unwrap_or(0));
         format!(" since {}", humantime::format_rfc3339_seconds(at))
     });
-    let (source, offset) = (source_servers(cx).join(","), open.start_offset);
+    let command = cx.parts.source.tools().command("kafka-transactions.sh");
+    let offset = open.start_offset;
     Some(format!(
         "waits for a transaction that producer id {} (epoch {}) has open at the source from offset {offset}{since}; if nobody will \
-         end it, abort it: kafka-transactions.sh --bootstrap-server {source} abort --topic {} --partition {} --start-offset {offset}",
+         end it, abort it: {command} abort --topic {} --partition {} --start-offset {offset}",
         open.producer_id, open.producer_epoch, name.topic, name.partition,
     ))
 }

@@ -7,7 +7,6 @@ use futures::{StreamExt, stream};
 
 use super::offsets::{COMMITS_AT_ONCE, Here, Offsets, OurOffsets};
 use super::stats::RoundStats;
-use crate::kafka::cluster::Side;
 use crate::kafka::group_offsets::{commit_at, refuses_for_members};
 use crate::sync::context::MirrorContext;
 use crate::wire::error_code::ErrorCode;
@@ -46,7 +45,7 @@ pub(super) async fn commit(
                 code if refuses_for_members(code) => is_active = true,
                 code => {
                     let what = format!("commit for group {group}, {name}");
-                    stats.of_group(Side::Destination, &group, &what, code);
+                    stats.of_group(&context.destination, &group, &what, code);
                 }
             }
         }

@@ -19,10 +19,10 @@ use crate::domain::state_topic::group_records::{
 };
 use crate::domain::state_topic::state::DesiredState;
 use crate::domain::types::{BrokerId, TopicPartition};
-use crate::kafka::cluster::Side;
 use crate::kafka::group_offsets::{
     Committed, GroupCallError, commit_at, passes, refuses_for_members,
 };
+use crate::kafka::tools::quoted;
 use crate::sync::context::MirrorContext;
 use crate::wire::error_code::ErrorCode;
 
@@ -122,7 +122,7 @@ async fn read(
                 }
                 Err(code) => {
                     let what = format!("group {name} at the destination");
-                    stats.of_group(Side::Destination, &name, &what, code);
+                    stats.of_group(&context.destination, &name, &what, code);
                 }
             }
         }
@@ -245,7 +245,10 @@ fn is_settled(
         if !passes(code) && is_given_back(context, topic) {
             warn!(
                 %mirror, %code,
-                "{what}. The topic is stopped, so truemirror does not retry: reset the group with kafka-consumer-groups.sh --reset-offsets"
+                "{what}. The topic is stopped, so truemirror does not retry: reset the group with {} --reset-offsets --group {} \
+                 --topic {topic}:{partition} --to-offset {offset} --execute",
+                context.destination.tools().command("kafka-consumer-groups.sh"),
+                quoted(group)
             );
             continue;
         }
@@ -255,7 +258,7 @@ fn is_settled(
                 format!("{what} while it has members: stop its consumers at the destination");
             stats.failed(message, false);
         } else {
-            stats.of_group(Side::Destination, group, &what, code);
+            stats.of_group(&context.destination, group, &what, code);
         }
     }
     is_settled

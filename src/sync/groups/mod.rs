@@ -40,7 +40,7 @@ use crate::domain::state_topic::state::{DesiredState, PartitionState};
 use crate::domain::state_topic::values::MirrorPartition;
 use crate::domain::status::JobName;
 use crate::domain::types::{BrokerId, TopicPartition};
-use crate::kafka::cluster::{Lane, Side, Topics};
+use crate::kafka::cluster::{Lane, Topics};
 use crate::kafka::group_offsets::{
     GroupCallError, Logs, coordinators, has_members, list_groups, logs, read_offsets_at,
 };
@@ -389,7 +389,7 @@ impl Job {
                     }
                     Err(code) => {
                         let what = format!("group {group} at the source");
-                        stats.of_group(Side::Source, &group, &what, code);
+                        stats.of_group(&self.context.source, &group, &what, code);
                     }
                 }
             }
@@ -454,7 +454,7 @@ impl Job {
                 Ok(broker) => by_broker.entry(broker).or_default().push(group),
                 Err(code) => {
                     let what = format!("coordinator of group {group} at the destination");
-                    stats.of_group(Side::Destination, &group, &what, code);
+                    stats.of_group(&self.context.destination, &group, &what, code);
                 }
             }
         }
@@ -482,7 +482,7 @@ impl Job {
                     }
                     Err(code) => {
                         let what = format!("group {group} at the destination");
-                        stats.of_group(Side::Destination, &group, &what, code);
+                        stats.of_group(&self.context.destination, &group, &what, code);
                     }
                 }
             }

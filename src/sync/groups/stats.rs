@@ -5,10 +5,9 @@ use std::error::Error;
 use tracing::debug;
 
 use crate::domain::error_chain::chain;
-use crate::kafka::cluster::Side;
+use crate::kafka::cluster::{Cluster, Side};
 use crate::kafka::group_offsets::{GroupCallError, passes};
 use crate::sync::jobs::RoundError;
-use crate::sync::rights::grant;
 use crate::wire::error_code::ErrorCode;
 
 /// The results of one round.
@@ -32,14 +31,17 @@ pub(super) struct RoundStats {
 
 impl RoundStats {
     /// Counts a broker's error about one group.
-    pub(super) fn of_group(&mut self, side: Side, group: &str, what: &str, code: ErrorCode) {
-        let operation = match side {
+    pub(super) fn of_group(&mut self, cluster: &Cluster, group: &str, what: &str, code: ErrorCode) {
+        let operation = match cluster.side() {
             Side::Source => "Describe",
             Side::Destination => "Read",
         };
         let remedy = match code {
             ErrorCode::GROUP_AUTHORIZATION_FAILED => {
-                format!("; {}", grant(side, operation, &format!("--group {group}")))
+                format!(
+                    "; {}",
+                    cluster.tools().remedy(&[operation], &["--group", group])
+                )
             }
             _ => String::new(),
         };

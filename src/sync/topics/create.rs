@@ -19,7 +19,7 @@ use crate::domain::topics::desired::{
 };
 use crate::domain::types::TopicId;
 use crate::kafka::admin::{AdminError, Configs, NewTopic, create_partitions, create_topic};
-use crate::kafka::cluster::{Lane, Side};
+use crate::kafka::cluster::Lane;
 use crate::kafka::connection::Connection;
 use crate::wire::error_code::ErrorCode;
 
@@ -81,7 +81,7 @@ pub(super) async fn create(
     };
     let connection = context.destination.controller().await?;
     let held = held_configs(&source.effective, &Values::new());
-    let step_error = |error| refused(error, Side::Destination, topic, "Create", factor);
+    let step_error = |error| refused(error, &context.destination.tools(), topic, "Create", factor);
     if was_refused
         && let Err(error) = try_to_create(&connection, &mut new, true, &held, context).await
         && error.code() != Some(ErrorCode::TOPIC_ALREADY_EXISTS)
@@ -204,6 +204,12 @@ async fn grow(context: &Context, topic: &Arc<str>, to: i32) -> Result<(), StepEr
         }
         // Somebody else was faster. The check after this step sees the result.
         Err(error) if error.code() == Some(ErrorCode::INVALID_PARTITIONS) => Ok(()),
-        Err(error) => Err(refused(error, Side::Destination, topic, "Alter", factor)),
+        Err(error) => Err(refused(
+            error,
+            &context.destination.tools(),
+            topic,
+            "Alter",
+            factor,
+        )),
     }
 }

@@ -11,7 +11,7 @@ use crate::domain::types::TopicId;
 use crate::host::random::random;
 use crate::kafka::admin::{Configs, Refusal, describe_configs};
 use crate::kafka::backoff::Backoff;
-use crate::kafka::cluster::{Lane, Side, TopicMetadata, Topics};
+use crate::kafka::cluster::{Lane, TopicMetadata, Topics};
 use crate::kafka::connection::Connection;
 use crate::kafka::source_topic::SourceTopic;
 use crate::sync::source_topics::is_same;
@@ -118,7 +118,7 @@ pub(super) async fn destination_configs(
     topic: &Arc<str>,
 ) -> Result<Configs, StepError> {
     let found = describe(connection, topic, context.request_timeout).await?;
-    found.map_err(|refusal| describe_refused(Side::Destination, topic, refusal))
+    found.map_err(|refusal| describe_refused(&context.destination.tools(), topic, refusal))
 }
 
 /// The configs of the source's topic, without the values that a mirror into the source holds.
@@ -132,5 +132,5 @@ pub(super) async fn source_configs(
     let found = describe(&connection, topic, context.request_timeout).await?;
     context.upstream.catch_up(&context.source).await;
     let found = found.map(|found| SourceTopic::new(found, &[before, restored()].concat()));
-    found.map_err(|refusal| describe_refused(Side::Source, topic, refusal))
+    found.map_err(|refusal| describe_refused(&context.source.tools(), topic, refusal))
 }

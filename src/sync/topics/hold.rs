@@ -23,9 +23,10 @@ use crate::domain::topics::desired::{
 use crate::domain::types::{TopicId, TopicPartition};
 use crate::host::random::random;
 use crate::kafka::admin::{AdminError, incremental_alter_configs, topic_configs};
-use crate::kafka::cluster::{Lane, Side};
+use crate::kafka::cluster::Lane;
 use crate::kafka::group_offsets::logs;
 use crate::kafka::source_topic::SourceTopic;
+use crate::kafka::tools::{Tools, quoted};
 use crate::sync::source_topics::is_same;
 use crate::wire::error_code::ErrorCode;
 
@@ -117,15 +118,16 @@ async fn hold(
             .collect();
         incremental_alter_configs(&connection, topic, &changes, context.request_timeout)
             .await
-            .map_err(|error| hold_refused(error, topic, &missing))?;
+            .map_err(|error| hold_refused(error, &context.destination.tools(), topic, &missing))?;
     }
 
     let held = wait_until_held(context, topic, &there, &known).await?;
     let max_message_bytes = held.map_err(|reason| {
         StepError::Refused(format!(
             "the configs that a mirrored topic needs are not in force after {} s: {reason}; something may change them \
-             back: look at the topic with kafka-configs.sh --describe --entity-type topics --entity-name {topic}",
-            HOLD_DEADLINE.as_secs()
+             back: look at the topic with {}",
+            HOLD_DEADLINE.as_secs(),
+            context.destination.tools().topic_configs("--describe", topic)
         ))
     })?;
     if !missing.is_empty() {
@@ -225,7 +227,13 @@ async fn leaders_hold(
             Ok(Err(refusal)) if refusal.code == ErrorCode::UNKNOWN_TOPIC_OR_PARTITION => {
                 return Ok(Err(format!("broker {leader}: {refusal}")));
             }
-            Ok(Err(refusal)) => return Err(describe_refused(Side::Destination, topic, refusal)),
+            Ok(Err(refusal)) => {
+                return Err(describe_refused(
+                    &context.destination.tools(),
+                    topic,
+                    refusal,
+                ));
+            }
             Err(StepError::Waiting(reason) | StepError::Unreached(reason)) => {
                 return Ok(Err(format!("broker {leader}: {reason}")));
             }
@@ -247,17 +255,24 @@ async fn leaders_hold(
     Ok(Ok(usize::try_from(smallest).unwrap_or(usize::MAX)))
 }
 
-fn hold_refused(error: AdminError, topic: &str, missing: &[(Arc<str>, Arc<str>)]) -> StepError {
-    match refused(error, Side::Destination, topic, "AlterConfigs", -1) {
+fn hold_refused(
+    error: AdminError,
+    tools: &Tools,
+    topic: &str,
+    missing: &[(Arc<str>, Arc<str>)],
+) -> StepError {
+    match refused(error, tools, topic, "AlterConfigs", -1) {
         // Brackets, because the commas of a list would separate configs.
         StepError::Refused(reason) => StepError::Refused(format!(
-            "{reason}; or set these configs by hand: kafka-configs.sh --alter --entity-type topics --entity-name {topic} \
-             --add-config '{}'",
-            missing
-                .iter()
-                .map(|(key, value)| format!("{key}=[{value}]"))
-                .collect::<Vec<_>>()
-                .join(",")
+            "{reason}; or set these configs by hand: {} --add-config {}",
+            tools.topic_configs("--alter", topic),
+            quoted(
+                &missing
+                    .iter()
+                    .map(|(key, value)| format!("{key}=[{value}]"))
+                    .collect::<Vec<_>>()
+                    .join(",")
+            )
         )),
         waiting => waiting,
     }

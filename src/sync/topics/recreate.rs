@@ -284,7 +284,15 @@ async fn delete(context: &Context, topic: &Arc<str>, topic_id: TopicId) -> Resul
             info!(mirror = %context.mirror, %topic, %topic_id, "destination topic deleted");
         }
         Err(error) if error.code() == Some(ErrorCode::UNKNOWN_TOPIC_ID) => {}
-        Err(error) => return Err(refused(error, Side::Destination, topic, "Delete", -1)),
+        Err(error) => {
+            return Err(refused(
+                error,
+                &context.destination.tools(),
+                topic,
+                "Delete",
+                -1,
+            ));
+        }
     }
     let deadline = Instant::now() + GONE_DEADLINE;
     let mut polls = 0_u32;

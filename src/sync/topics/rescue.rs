@@ -16,10 +16,8 @@ use crate::domain::append::AppendFailure;
 use crate::domain::error_chain::chain;
 use crate::domain::state_topic::values::TopicValue;
 use crate::domain::topics::rescue::{rescue_prefix, rescue_topic};
-use crate::kafka::cluster::Side;
 use crate::removal::Subject;
 use crate::rescue::{Rescue, RescueError};
-use crate::sync::rights::grant;
 use crate::wire::error_code::ErrorCode;
 
 /// A rescue that runs for so long has passed an earlier obstacle.
@@ -114,15 +112,11 @@ async fn record_name(
 /// Why the topic is not deleted yet, with the remedy.
 fn failed(context: &Context, topic: &str, rescue_topic: &str, error: RescueError) -> StepError {
     const UNSAVED: &str = "the records that only the destination has are not saved yet";
-    let prefix = format!(
-        "--topic {} --resource-pattern-type prefixed",
-        rescue_prefix(topic)
-    );
+    let (tools, prefix) = (context.destination.tools(), rescue_prefix(topic));
     let denied = || {
-        let rights = grant(
-            Side::Destination,
-            "Create --operation Write --operation Read",
-            &prefix,
+        let rights = tools.remedy(
+            &["Create", "Write", "Read"],
+            &["--topic", &prefix, "--resource-pattern-type", "prefixed"],
         );
         StepError::Refused(format!(
             "{UNSAVED}: a right on the rescue topic {rescue_topic} is missing; {rights}"
@@ -136,7 +130,7 @@ fn failed(context: &Context, topic: &str, rescue_topic: &str, error: RescueError
         }
         RescueError::Create(error) => {
             let factor = context.settings.replication_factor;
-            match refused(error, Side::Destination, rescue_topic, "Create", factor) {
+            match refused(error, &tools, rescue_topic, "Create", factor) {
                 StepError::Refused(message) => StepError::Refused(format!("{UNSAVED}: {message}")),
                 passing => passing,
             }

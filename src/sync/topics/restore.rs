@@ -14,7 +14,7 @@ use crate::domain::topics::configs::{in_words, still_to_be_restored};
 use crate::domain::topics::desired::Wanted;
 use crate::domain::types::TopicId;
 use crate::kafka::admin::{AdminError, effective};
-use crate::kafka::cluster::{Lane, Side};
+use crate::kafka::cluster::Lane;
 use crate::sync::alter_configs::alter;
 use crate::sync::source_topics::is_same;
 
@@ -87,7 +87,13 @@ async fn restore_configs(
             subject: Arc::clone(topic),
             refusal,
         };
-        return Err(refused(error, Side::Destination, topic, "AlterConfigs", -1));
+        return Err(refused(
+            error,
+            &context.destination.tools(),
+            topic,
+            "AlterConfigs",
+            -1,
+        ));
     }
     if !altered.refused.is_empty() {
         let found = destination_configs(context, &connection, topic).await?;
@@ -97,9 +103,10 @@ async fn restore_configs(
         if let Some((_, (key, value), refusal)) = refusals.find(|(_, one, _)| configs.contains(one))
         {
             return Err(StepError::Refused(format!(
-                "the destination refuses {}: {refusal}; have it allow that, or give the key another value with kafka-configs.sh --alter \
-                 --entity-type topics --entity-name {topic}, or name it in mirror.topics.config_exclude",
-                in_words(&key, value.as_deref())
+                "the destination refuses {}: {refusal}; have it allow that, or give the key another value with {} --add-config \
+                 {key}=VALUE, or name it in mirror.topics.config_exclude",
+                in_words(&key, value.as_deref()),
+                context.destination.tools().topic_configs("--alter", topic)
             )));
         }
     }

@@ -5,13 +5,13 @@ use std::sync::Arc;
 use crate::coordinator::Unavailable;
 use crate::domain::error_chain::chain;
 use crate::kafka::admin::{AdminError, Refusal, passes};
-use crate::kafka::cluster::{ClusterError, Side};
+use crate::kafka::cluster::ClusterError;
 use crate::kafka::connect::ConnectError;
 use crate::kafka::connection::RequestError;
+use crate::kafka::tools::Tools;
 use crate::removal::Unknown;
 use crate::sync::acl_error::AclError;
 use crate::sync::jobs::RoundError;
-use crate::sync::rights::grant;
 use crate::wire::error_code::ErrorCode;
 
 /// Why a step was not done.
@@ -82,19 +82,19 @@ impl From<Unavailable> for StepError {
     }
 }
 
-pub(super) fn describe_refused(side: Side, topic: &Arc<str>, refusal: Refusal) -> StepError {
+pub(super) fn describe_refused(tools: &Tools, topic: &Arc<str>, refusal: Refusal) -> StepError {
     let error = AdminError::Refused {
         api: "DescribeConfigs",
         subject: Arc::clone(topic),
         refusal,
     };
-    refused(error, side, topic, "DescribeConfigs", -1)
+    refused(error, tools, topic, "DescribeConfigs", -1)
 }
 
 /// The broker's refusal, with a remedy for the operator. `operation` is the ACL operation that the request needs.
 pub(super) fn refused(
     error: AdminError,
-    side: Side,
+    tools: &Tools,
     topic: &str,
     operation: &str,
     replication_factor: i16,
@@ -104,6 +104,7 @@ pub(super) fn refused(
         AdminError::LeftOut { .. } => return StepError::Waiting(error.to_string()),
         AdminError::Refused { refusal, .. } => refusal.code,
     };
+    let side = tools.side();
     let remedy = match code {
         code if passes(code) => return StepError::Waiting(chain(&error).to_string()),
         // Not a fault: the connection waits as long as the broker told it to.
@@ -114,7 +115,7 @@ pub(super) fn refused(
             ));
         }
         ErrorCode::TOPIC_AUTHORIZATION_FAILED | ErrorCode::CLUSTER_AUTHORIZATION_FAILED => {
-            grant(side, operation, &format!("--topic {topic}"))
+            tools.remedy(&[operation], &["--topic", topic])
         }
         ErrorCode::INVALID_REPLICATION_FACTOR if replication_factor < 0 => {
             "the destination's default.replication.factor is larger than its number of brokers: start more brokers, or set \
@@ -130,7 +131,8 @@ pub(super) fn refused(
         ),
         ErrorCode::INVALID_CONFIG => format!(
             "the {side} does not take a config: name its key in mirror.topics.config_exclude, or set it by hand with \
-             kafka-configs.sh --alter --entity-type topics --entity-name {topic}"
+             {} --add-config KEY=VALUE",
+            tools.topic_configs("--alter", topic)
         ),
         _ => "truemirror retries".to_owned(),
     };
@@ -140,6 +142,7 @@ pub(super) fn refused(
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::kafka::cluster::Side;
 
     #[test]
     fn refusals_have_a_remedy_and_retriable_errors_wait() {
@@ -163,7 +166,7 @@ mod tests {
                     message: Some("words".into()),
                 },
             };
-            let error = refused(error, Side::Destination, "t", "Create", 3);
+            let error = refused(error, &Tools::example(Side::Destination), "t", "Create", 3);
             let (found, text) = match error {
                 StepError::Refused(text) => (true, text),
                 StepError::Waiting(text) | StepError::Unreached(text) => (false, text),

@@ -13,7 +13,6 @@ use super::step_error::StepError;
 use crate::domain::state_topic::state::DesiredState;
 use crate::domain::types::TopicId;
 use crate::removal::{self, Extent, Subject, Unknown};
-use crate::sync::rights::grant_all;
 use crate::takeover::{Takeover, TakeoverError};
 use crate::verify::Surplus;
 
@@ -54,7 +53,10 @@ pub(super) async fn check_later_steps(
     extent: Extent<'_>,
 ) -> Result<(), RepairError> {
     let obstacles = Box::pin(subject.obstacles(extent)).await?;
-    let message: Vec<String> = obstacles.iter().map(|one| one.message(grant_all)).collect();
+    let message: Vec<String> = obstacles
+        .iter()
+        .map(|one| one.message(subject.source, subject.destination))
+        .collect();
     if message.is_empty() {
         Ok(())
     } else if obstacles

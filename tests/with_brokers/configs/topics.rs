@@ -842,7 +842,7 @@ async fn missing_permissions_are_named_with_the_command_that_grants_them() {
     for part in [
         "TOPIC_AUTHORIZATION_FAILED",
         "--operation AlterConfigs",
-        "kafka-configs.sh --alter",
+        &format!("kafka-configs.sh --bootstrap-server {to} --alter"),
         "retention.ms=[-1]",
     ] {
         assert!(reason.contains(part), "{part} in {reason}");

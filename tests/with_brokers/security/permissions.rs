@@ -1,26 +1,30 @@
 //! Everything around the records on clusters that guard themselves: TLS, a login and an authorizer, to which the mirror is an ordinary
 //! user. Whether `check` names each right that is needed, and whether what is copied is right after whatever happened meanwhile.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::path::Path;
 use std::time::Duration;
 
-use serde_json::Value;
+use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
 use crate::configs::quotas::{self, set_quota, wait_quotas};
 use crate::configs::topic_configs::{set, wait_has};
+use crate::failback::rescue::{rescue_topics, restored};
 use crate::security::acls::{self, Rule};
 use crate::security::connections;
-use crate::support::daemon::{Daemon, SHORT_SESSION, member};
+use crate::support::daemon::{Daemon, SHORT_SESSION, config, member};
 use crate::support::groups::{commit, wait_offset};
 use crate::support::kafka::{KafkaCluster, unique};
-use crate::support::operate::{check, done};
+use crate::support::operate::{check, done, offline};
 use crate::support::poll_until;
 use crate::support::producer::records;
-use crate::support::security::{Authority, PASSWORD, add_scram_user, with_sasl, with_tls};
-use crate::support::status::scaled;
-use crate::support::steps::{arrives, produce, wait_mirroring};
+use crate::support::security::{
+    Authority, PASSWORD, add_scram_user, secret_file, with_sasl, with_tls,
+};
+use crate::support::shell::paste_as_super_user;
+use crate::support::status::{scaled, wait_mirrored};
+use crate::support::steps::{arrives, grow, produce, stop_and_time, wait_in, wait_mirroring};
 
 const TOPICS: usize = 3;
 const USERS: usize = 5;
@@ -111,95 +115,74 @@ impl Around {
     }
 }
 
-/// Runs the commands that `check` shows until it has nothing to say any more, and says which they were.
-async fn grant_what_is_asked_for(
-    file: &Path,
-    clusters: [&KafkaCluster; 2],
-) -> BTreeMap<String, usize> {
-    let mut granted = BTreeMap::new();
+/// Waits until `check` finds nothing, and prints no script.
+async fn wait_until_content(file: &Path) {
     poll_until("check is content", async || {
         let (code, printed) = check(file, &["--json"]).await;
         let report: Value = serde_json::from_str(&printed).unwrap();
-        let rows = report["rows"].as_array().unwrap().iter();
-        let bad: Vec<&Value> = rows.filter(|row| row["result"] != "OK").collect();
-        if bad.is_empty() {
-            assert_eq!(code, Some(0), "{printed}");
-            return Ok(());
+        let mut rows = report["rows"].as_array().unwrap().iter();
+        if rows.any(|row| row["result"] != "OK") {
+            return Err(printed);
         }
-        let mut asked = BTreeSet::new();
-        for row in &bad {
-            let remedy = row["what_to_do"].as_str().unwrap();
-            let found = remedy.match_indices("kafka-acls.sh ");
-            for (from, _) in found {
-                let command = remedy[from..].split([';', '(']).next().unwrap().trim();
-                asked.insert(command.to_owned());
-            }
-        }
-        for command in asked {
-            let repeated = granted.entry(command.clone()).or_insert(0);
-            *repeated += 1;
-            let words: Vec<&str> = command.split(' ').skip(1).map(unquoted).collect();
-            let [_, server, _, _, rest @ ..] = &*words else {
-                panic!("{command}");
-            };
-            let of = clusters.iter().find(|of| of.bootstrap() == *server);
-            let of = of.unwrap_or_else(|| panic!("{command}"));
-            // Kafka's own tool understands it, but takes seconds each time.
-            if granted.len() == 1 {
-                let direct = of.direct_bootstrap();
-                let words = [&["--bootstrap-server", &direct], rest].concat();
-                of.tool("org.apache.kafka.tools.AclCommand", &words).await;
-            } else {
-                acls::create(of, &rules_of(rest)).await;
-            }
-        }
-        Err(format!("{bad:#?}"))
+        assert_eq!(code, Some(0), "{printed}");
+        assert_eq!(report["grants"], json!([]), "{printed}");
+        Ok(())
     })
     .await;
-    granted
 }
 
-/// The ACLs that a `kafka-acls.sh --add` with these arguments creates.
-fn rules_of(words: &[&str]) -> Vec<Rule> {
-    // In the order of Kafka's codes, from Read (3) on.
-    const OPERATIONS: [&str; 9] = [
-        "Read",
-        "Write",
-        "Create",
-        "Delete",
-        "Alter",
-        "Describe",
-        "ClusterAction",
-        "DescribeConfigs",
-        "AlterConfigs",
-    ];
-    let (mut user, mut operations, mut resources) = ("", Vec::new(), Vec::new());
-    let mut words = words.iter();
-    while let Some(word) = words.next() {
-        let mut value = || *words.next().unwrap();
-        match *word {
-            "--add" => {}
-            "--allow-principal" => user = value().strip_prefix("User:").unwrap(),
-            "--operation" => {
-                let name = value();
-                let place = OPERATIONS.iter().position(|known| *known == name);
-                operations.push(3 + place.unwrap_or_else(|| panic!("{name}")) as i8);
-            }
-            "--cluster" => resources.push((acls::CLUSTER, "kafka-cluster", acls::LITERAL)),
-            "--topic" => resources.push((acls::TOPIC, value(), acls::LITERAL)),
-            "--group" => resources.push((acls::GROUP, value(), acls::LITERAL)),
-            other => panic!("{other}"),
-        }
+#[tokio::test(flavor = "multi_thread")]
+async fn one_pasted_script_is_enough_for_a_source_and_its_way_back() {
+    let turn = acls::guarded_pair().await;
+    // Only this cluster has a login.
+    let (guarded, open) = (turn.destination, turn.source);
+    let (topic, group) = (unique("pasted"), unique("pasted-group"));
+    guarded.create_topic(&topic, 1, 1, &[]).await;
+    produce(guarded, &topic, 0, &records(1, 10)).await;
+    let password = secret_file(guarded.directory(), PASSWORD);
+    let extra = format!(
+        "[mirror.groups]\ninterval = \"200ms\"\n[mirror.source.security]\nprotocol = \"SASL_PLAINTEXT\"\nsasl_mechanism = \"PLAIN\"\n\
+         username = \"mirror\"\npassword_file = {password:?}\n"
+    );
+    let text = config(&guarded.bootstrap(), &open.bootstrap(), &[&topic], &extra);
+    let mut forth = Daemon::start(&text);
+    let file = forth.config_file();
+
+    // truemirror sees no topic yet. The other cluster lacks nothing, and gets no script.
+    let (_, table) = check(&file, &["--for", "failback"]).await;
+    let only = ["--grants", "--side", "source", "--for", "failback"];
+    let (code, script) = check(&file, &only).await;
+    assert_eq!(code, Some(0), "{script}");
+    assert!(table.contains("no topic matches"), "{table}");
+    assert!(table.contains(&script), "{script} in {table}");
+    assert_eq!(table.matches("# Paste this").count(), 1, "{table}");
+    paste_as_super_user(&script, &[guarded]).await;
+    wait_mirrored(&mut forth, &topic, 0).await;
+    arrives(guarded, open, &[&topic]).await;
+    stop_and_time(&mut forth, &topic, 1).await;
+
+    // Both sides get records of their own, so the way back saves records, and deletes and creates the topic.
+    produce(guarded, &topic, 0, &records(2, 3)).await;
+    produce(open, &topic, 0, &records(3, 5)).await;
+    commit(open, &group, &[(&topic, 0, 14)], "").await;
+    let (code, reversed) = offline("reverse", &file, &[]).await;
+    assert_eq!(code, Some(0), "{reversed}");
+    let mut back = Daemon::start(&reversed);
+    wait_mirrored(&mut back, &topic, 0).await;
+    wait_offset(guarded, &group, &topic, 14).await;
+    let saved = rescue_topics(guarded, &topic).await;
+    assert_eq!(restored(guarded, &saved[0]).await.len(), 3);
+    grow(open, &topic, 2).await;
+    wait_mirrored(&mut back, &topic, 1).await;
+    arrives(open, guarded, &[&topic]).await;
+    let stop = ["stop", "--mirror", "test-back", "--all", "--yes"];
+    done(&mut back, &stop).await;
+    for index in [0, 1] {
+        wait_in(&mut back, &topic, index, "STOPPED").await;
     }
-    let of = |resource| {
-        let rules = operations.iter();
-        rules.map(move |operation| acls::rule(resource, user, "*", *operation, acls::ALLOW))
-    };
-    resources.into_iter().flat_map(of).collect()
-}
-
-fn unquoted(word: &str) -> &str {
-    word.trim_matches('\'')
+    for words in ["AUTHORIZATION_FAILED", "kafka-acls.sh", "fenced=false"] {
+        assert_eq!(back.log_lines_with(&[words]), [""; 0]);
+    }
 }
 
 /// For `tests/run full`: the test starts two secured clusters.
@@ -255,9 +238,10 @@ mod long {
         let one = member(&text, "one", SHORT_SESSION);
         let mut one = Daemon::start(&one);
 
-        let granted = grant_what_is_asked_for(&one.config_file(), [&source, &destination]).await;
-        eprintln!("{granted:#?}");
-        assert!(granted.values().all(|times| *times == 1), "{granted:#?}");
+        let (code, script) = check(&one.config_file(), &["--grants"]).await;
+        assert_eq!(code, Some(0), "{script}");
+        paste_as_super_user(&script, &[&source, &destination]).await;
+        wait_until_content(&one.config_file()).await;
         arrives(&source, &destination, &names).await;
         around.is_there(&destination).await;
 

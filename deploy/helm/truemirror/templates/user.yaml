@@ -48,10 +48,8 @@ spec:
         operations: [Create, Write, Read, Describe]
       {{- end }}
       {{- end }}
-      {{- if not $isSource }}
       - resource: {type: topic, name: {{ dig "state" "topic" "__mirror_state" .Values.config | quote }}}
-        operations: [Create, Write, Read, Describe, DescribeConfigs]
-      {{- end }}
+        operations: [{{ ternary "Read, Describe" "Create, Write, Read, Describe, DescribeConfigs" $isSource }}]
       - resource: {type: group, name: "*"}
         operations: [{{ ternary "Describe, DescribeConfigs" "Read, DescribeConfigs, AlterConfigs" $isSource }}]
       {{- with $cluster }}

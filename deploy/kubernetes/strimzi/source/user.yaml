@@ -16,5 +16,7 @@ spec:
         operations: [Read, Describe, DescribeConfigs]
       - resource: {type: topic, name: "payments-", patternType: prefix}
         operations: [Read, Describe, DescribeConfigs]
+      - resource: {type: topic, name: "__mirror_state"}
+        operations: [Read, Describe]
       - resource: {type: group, name: "*"}
         operations: [Describe, DescribeConfigs]

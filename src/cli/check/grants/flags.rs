@@ -1,0 +1,83 @@
+//! The flags of `check` that choose its scripts. Must not make a script.
+
+use clap::builder::NonEmptyStringValueParser;
+use clap::{Arg, ArgAction, ArgMatches};
+
+use super::needed::Extras;
+use crate::kafka::cluster::Side;
+
+/// The flags of `check` about rights. They stand apart from its other arguments, whose type is released.
+#[derive(Clone, Debug, Default)]
+pub struct GrantFlags {
+    /// Print only the scripts.
+    pub only_grants: bool,
+    pub(super) extras: Extras,
+    pub(super) side: Option<Side>,
+    pub(super) principal: Option<String>,
+    pub(super) admin_file: Option<String>,
+}
+
+impl GrantFlags {
+    pub(in crate::cli) fn definitions() -> [Arg; 5] {
+        let flag = |name: &'static str| Arg::new(name).long(name);
+        [
+            flag("grants")
+                .action(ArgAction::SetTrue)
+                .conflicts_with("json")
+                .help("Print only the commands that grant all rights of this configuration"),
+            flag("for")
+                .value_name("WORK")
+                .value_parser(["drill", "failback"])
+                .value_delimiter(',')
+                .action(ArgAction::Append)
+                .help("Also grant the rights for drills, or for the way back after a failover"),
+            flag("side")
+                .value_name("SIDE")
+                .value_parser(["source", "destination"])
+                .requires("grants")
+                .help("Print only the commands for this side"),
+            flag("principal")
+                .value_name("User:NAME")
+                .value_parser(principal)
+                .requires("grants")
+                .help("The principal of truemirror, if brokers give it another name than its login"),
+            flag("admin-config")
+                .value_name("FILE")
+                .value_parser(NonEmptyStringValueParser::new())
+                .requires("side")
+                .help("The client.properties of an administrator, for --command-config of the commands"),
+        ]
+    }
+
+    /// The flags in `matches`, if its subcommand is `check`.
+    pub(in crate::cli) fn from_matches(matches: &ArgMatches) -> Self {
+        let Some(flags) = matches.subcommand_matches("check") else {
+            return Self::default();
+        };
+        let text = |name: &str| flags.get_one::<String>(name).cloned();
+        let is_for = |work: &str| {
+            let mut named = flags.get_many::<String>("for").into_iter().flatten();
+            named.any(|name| name == work)
+        };
+        Self {
+            only_grants: flags.get_flag("grants"),
+            extras: Extras {
+                drill: is_for("drill"),
+                failback: is_for("failback"),
+            },
+            side: text("side").map(|side| match side.as_str() {
+                "source" => Side::Source,
+                _ => Side::Destination,
+            }),
+            principal: text("principal"),
+            admin_file: text("admin-config"),
+        }
+    }
+}
+
+fn principal(text: &str) -> Result<String, &'static str> {
+    match text.split_once(':') {
+        Some((kind, name)) if !kind.is_empty() && !name.is_empty() => Ok(text.to_owned()),
+        _ => Err("a principal has a type and a name, such as User:truemirror"),
+    }
+}

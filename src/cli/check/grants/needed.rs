@@ -1,0 +1,387 @@
+//! Decides which rights a configuration needs; `docs/permissions.md` has the same as a table. Must not send requests, nor depend on the
+//! topics and groups that exist: a principal without rights sees none.
+
+use super::rights::{Kind, Rights};
+use super::scope::Scope;
+use crate::cli::mirrors::Endpoint;
+use crate::config::{Config, Mirror};
+use crate::domain::address::Address;
+use crate::domain::failback::recreate::OnDivergence;
+use crate::domain::topics::drill;
+use crate::domain::topics::read_only::ReadOnlyPolicy;
+use crate::domain::topics::rescue::rescue_prefix;
+use crate::kafka::permissions::{
+    ALTER, ALTER_CONFIGS, CLUSTER_ACTION, CREATE, DELETE, DESCRIBE, DESCRIBE_CONFIGS, Operation,
+    READ, WRITE,
+};
+
+/// On a topic at the source.
+pub(in crate::cli::check) const ORIGINAL: &[Operation] = &[READ, DESCRIBE, DESCRIBE_CONFIGS];
+
+/// On a topic at the destination. DeleteRecords needs `Delete`, and CreatePartitions needs `Alter`.
+const COPY: &[Operation] = &[
+    CREATE,
+    WRITE,
+    READ,
+    DELETE,
+    DESCRIBE,
+    ALTER,
+    ALTER_CONFIGS,
+    DESCRIBE_CONFIGS,
+];
+
+/// The name of a rescue topic begins with at least so many characters of its topic's name.
+const KEPT_IN_RESCUE_NAME: usize = 200;
+
+/// The Kafka version of a cluster, as far as rights depend on it.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Version {
+    /// WriteTxnMarkers needs ClusterAction.
+    Before3_8,
+    /// Groups have no configs, and `kafka-acls.sh` refuses a command that grants rights on them.
+    Before4,
+    #[default]
+    Current,
+}
+
+/// Work beside the mirrors of the configuration.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) struct Extras {
+    pub(super) drill: bool,
+    /// The configuration that `truemirror reverse` prints, and the first direction after it.
+    pub(super) failback: bool,
+}
+
+/// Our principal on one cluster.
+pub(super) struct Account<'c> {
+    pub(super) endpoint: Endpoint<'c>,
+    pub(super) rights: Rights,
+}
+
+/// The rights on each source, and then on the destination. Mirrors with the same source and login share an account.
+pub(super) fn needed<'c>(
+    config: &'c Config,
+    extras: Extras,
+    version_of: impl Fn(&[Address]) -> Version,
+) -> Vec<Account<'c>> {
+    let (mut accounts, mut at_destination) = (Vec::<Account<'c>>::new(), Rights::default());
+    for mirror in &config.mirrors {
+        let endpoint = Endpoint::source(config, mirror);
+        let known = accounts.iter().position(|account| {
+            let known = account.endpoint;
+            (known.servers, known.security) == (endpoint.servers, endpoint.security)
+        });
+        let known = known.map(|place| accounts.remove(place).rights);
+        let mut at_source = known.unwrap_or_default();
+        let forth = Direction {
+            config,
+            mirror,
+            extras,
+            on_divergence: mirror.policy.on_divergence,
+            from: version_of(endpoint.servers),
+            to: version_of(&config.destination.bootstrap_servers),
+        };
+        forth.as_source(&mut at_source);
+        forth.as_destination(&mut at_destination);
+        if extras.failback {
+            let back = Direction {
+                on_divergence: OnDivergence::Recreate,
+                from: forth.to,
+                to: forth.from,
+                ..forth
+            };
+            back.as_source(&mut at_destination);
+            back.as_destination(&mut at_source);
+        }
+        accounts.push(Account {
+            endpoint,
+            rights: at_source,
+        });
+    }
+    if config.destination.takeover.is_some() {
+        at_destination.add_on_cluster(&[ALTER, CLUSTER_ACTION, DESCRIBE, DESCRIBE_CONFIGS]);
+        // The controller can place a new partition of any topic on truemirror, which must see it to move it away.
+        at_destination.add(Kind::Topic, &[Scope::All], &[DESCRIBE]);
+    }
+    accounts.push(Account {
+        endpoint: Endpoint::destination(config),
+        rights: at_destination,
+    });
+    accounts
+}
+
+/// A mirror in one direction.
+#[derive(Clone, Copy)]
+struct Direction<'c> {
+    config: &'c Config,
+    mirror: &'c Mirror,
+    extras: Extras,
+    on_divergence: OnDivergence,
+    from: Version,
+    to: Version,
+}
+
+impl Direction<'_> {
+    fn as_source(&self, rights: &mut Rights) {
+        let mirror = self.mirror;
+        let topics = Scope::of_all(&mirror.topics.filter.include);
+        rights.add(Kind::Topic, &topics, ORIGINAL);
+        // The source may be a destination too, now or after a failback. Without this right it hides its state topic.
+        rights.add(Kind::Topic, &[self.state_topic()], &[READ, DESCRIBE]);
+        let groups = self.groups();
+        rights.add(Kind::Group, &groups, &[DESCRIBE]);
+        if self.from == Version::Current {
+            rights.add(Kind::Group, &groups, &[DESCRIBE_CONFIGS]);
+        }
+        if !mirror.acls.is_empty() {
+            rights.add_on_cluster(&[DESCRIBE]);
+        }
+        if mirror.quotas.sync {
+            rights.add_on_cluster(&[DESCRIBE_CONFIGS]);
+        }
+        if self.extras.drill {
+            rights.add(Kind::Topic, &[of_drills()], ORIGINAL);
+            rights.add(Kind::Topic, &[of_drills()], &[CREATE, WRITE, DELETE]);
+            if mirror.groups.sync {
+                rights.add(Kind::Group, &[of_drills()], &[READ]);
+            }
+        }
+    }
+
+    fn as_destination(&self, rights: &mut Rights) {
+        let mirror = self.mirror;
+        let topics = Scope::of_all(&mirror.topics.filter.include);
+        rights.add(Kind::Topic, &topics, COPY);
+        let state = [CREATE, WRITE, READ, DESCRIBE, DESCRIBE_CONFIGS];
+        rights.add(Kind::Topic, &[self.state_topic()], &state);
+        let rescue: Vec<Scope> = topics.iter().map(of_rescue_topics).collect();
+        match (self.on_divergence, mirror.policy.rescue) {
+            (OnDivergence::Fail, _) | (OnDivergence::Truncate, false) => {}
+            (_, true) => rights.add(Kind::Topic, &rescue, &[CREATE, WRITE, READ, DESCRIBE]),
+            // Before a deletion truemirror validates the new topic under such a name.
+            (_, false) => rights.add(Kind::Topic, &rescue, &[CREATE]),
+        }
+
+        let members = Scope::Name(self.config.group.id.clone());
+        rights.add(Kind::Group, &[members], &[READ]);
+        let groups = self.groups();
+        rights.add(Kind::Group, &groups, &[READ]);
+        if self.from.min(self.to) == Version::Current {
+            rights.add(Kind::Group, &groups, &[ALTER_CONFIGS, DESCRIBE_CONFIGS]);
+        }
+        // After a truncation and on a way back, truemirror moves back every group that would skip records.
+        let goes_back = self.extras.failback || self.on_divergence == OnDivergence::Recreate;
+        if self.on_divergence == OnDivergence::Truncate || (goes_back && mirror.groups.sync) {
+            rights.add(Kind::Group, &[Scope::All], &[READ]);
+        }
+
+        // Brokers show ClusterAction only to a principal with Describe, which Alter implies.
+        let markers: &[Operation] = match self.to {
+            Version::Before3_8 => &[CLUSTER_ACTION, DESCRIBE],
+            Version::Before4 | Version::Current => &[ALTER],
+        };
+        rights.add_on_cluster(markers);
+        rights.add_on_cluster(&[DESCRIBE_CONFIGS]);
+        if !mirror.acls.is_empty() || mirror.read_only == ReadOnlyPolicy::Acl {
+            rights.add_on_cluster(&[ALTER]);
+        }
+        if mirror.quotas.sync {
+            rights.add_on_cluster(&[ALTER_CONFIGS]);
+        }
+        if self.extras.drill {
+            rights.add(Kind::Topic, &[of_drills()], COPY);
+            rights.add(Kind::Group, &[of_drills()], &[READ]);
+        }
+    }
+
+    fn state_topic(&self) -> Scope {
+        Scope::Name(self.config.state.topic.clone())
+    }
+
+    /// The groups whose offsets are copied.
+    fn groups(&self) -> Vec<Scope> {
+        match self.mirror.groups.sync {
+            true => Scope::of_all(&self.mirror.groups.filter.include),
+            false => Vec::new(),
+        }
+    }
+}
+
+fn of_drills() -> Scope {
+    Scope::Prefix(drill::PREFIX.to_owned())
+}
+
+fn of_rescue_topics(topics: &Scope) -> Scope {
+    match topics {
+        Scope::Name(name) => Scope::Prefix(rescue_prefix(name)),
+        Scope::Prefix(prefix) => Scope::Prefix(prefix.chars().take(KEPT_IN_RESCUE_NAME).collect()),
+        Scope::All => Scope::All,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::kafka::tools::Tools;
+
+    const CONFIG: &str = "[destination]\nbootstrap_servers = [\"d:9092\"]\n[[mirror]]\nname = \"m\"\n\
+                          [mirror.source]\nbootstrap_servers = [\"s:9092\"]\n[mirror.topics]\n";
+    const NO_GROUPS: &str = "include = [\"t\"]\n[mirror.groups]\nsync = false\n";
+
+    /// The commands of each cluster, without their common start.
+    fn commands(text: &str, extras: Extras, version: Version) -> Vec<Vec<String>> {
+        let config = Config::parse("f", text).unwrap();
+        let of_account = |account: &Account<'_>| -> Vec<String> {
+            let tools = Tools::example(account.endpoint.side);
+            let start = tools.grant(&[], &[]) + " ";
+            let all = account.rights.commands(&tools).into_iter();
+            all.map(|command| command.replace(&start, "")).collect()
+        };
+        let accounts = needed(&config, extras, |_| version);
+        accounts.iter().map(of_account).collect()
+    }
+
+    /// The same for the keys of `[mirror.topics]` and more tables, in short words.
+    fn short(more: &str, extras: Extras, version: Version) -> Vec<Vec<String>> {
+        let mut all = commands(&format!("{CONFIG}{more}"), extras, version);
+        for command in all.iter_mut().flatten() {
+            let copy = "Create Write Read Delete Describe Alter AlterConfigs DescribeConfigs";
+            *command = command
+                .replace("--operation ", "")
+                .replace("--resource-pattern-type ", "")
+                .replace(copy, "COPY");
+        }
+        all
+    }
+
+    #[test]
+    fn the_documented_script_is_that_of_a_minimal_configuration() {
+        let page = include_str!("../../../../docs/permissions.md");
+        let documented = ["$SOURCE", "$DESTINATION"].map(|server| {
+            let start = format!(
+                "kafka-acls.sh --bootstrap-server {server} --add --allow-principal User:truemirror "
+            );
+            let lines = page.lines().filter_map(|line| line.strip_prefix(&start));
+            lines.map(str::to_owned).collect::<Vec<_>>()
+        });
+        let text = format!("{CONFIG}include = [\"orders\"]\n");
+        let found = commands(&text, Extras::default(), Version::Current);
+        assert_eq!(found, documented);
+    }
+
+    #[test]
+    fn the_wildcard_covers_the_topics_and_groups_of_truemirror() {
+        let more = "include = [\".*\", \"t\"]\n[mirror.policy]\non_divergence = \"recreate\"\n";
+        let drill = Extras {
+            drill: true,
+            failback: false,
+        };
+        let source = vec![
+            "Create Write Read Delete Describe DescribeConfigs --topic truemirror-drill- prefixed",
+            "Read Describe DescribeConfigs --topic '*'",
+            "Describe DescribeConfigs --group '*'",
+            "Read --group truemirror-drill- prefixed",
+        ];
+        let destination = vec![
+            "COPY --topic '*'",
+            "Read AlterConfigs DescribeConfigs --group '*'",
+            "Alter DescribeConfigs --cluster",
+        ];
+        assert_eq!(short(more, drill, Version::Current), [source, destination]);
+    }
+
+    #[test]
+    fn the_way_back_makes_the_source_a_destination_with_rescue_topics() {
+        let more = "include = [\"t\", \"p-.*\"]\n[mirror.groups]\ninclude = [\"g-.*\"]\n";
+        let failback = Extras {
+            drill: false,
+            failback: true,
+        };
+        let destination = vec![
+            "COPY --topic t",
+            "COPY --topic p- prefixed",
+            "Create Write Read Describe DescribeConfigs --topic __mirror_state",
+            "Read Describe AlterConfigs DescribeConfigs --group g- prefixed",
+            "Read --group '*'",
+            "Alter DescribeConfigs --cluster",
+        ];
+        let mut source = destination.clone();
+        let rescue = "Create Write Read Describe --topic 't.diverged.' prefixed";
+        source.insert(3, rescue);
+        let found = short(more, failback, Version::Current);
+        assert_eq!(found, [source, destination]);
+    }
+
+    #[test]
+    fn each_setting_and_version_adds_only_its_rights() {
+        use Version::{Before3_8, Before4, Current};
+        let base = short(NO_GROUPS, Extras::default(), Current).concat();
+        let groups = "include = [\"t\"]\n[mirror.groups]\ninclude = [\"g\"]\n";
+        let with = |more: &str| format!("{NO_GROUPS}{more}");
+        let takeover = "[mirror.policy]\non_divergence = \"truncate\"\nrescue = false\n[destination.takeover]\n\
+                        controllers = [\"c:9093\"]\nbroker_id = 900\nbind = \"10.0.0.5:9095\"\n";
+        for (more, version, wanted) in [
+            (
+                with(""),
+                Before3_8,
+                vec!["Describe ClusterAction DescribeConfigs --cluster"],
+            ),
+            (
+                groups.to_owned(),
+                Before4,
+                vec!["Describe --group g", "Read --group g --group truemirror"],
+            ),
+            (
+                with("[mirror.acls]\ninclude = [\"*\"]\n"),
+                Current,
+                vec!["Describe --cluster"],
+            ),
+            (
+                with("[mirror.quotas]\nsync = true\n"),
+                Current,
+                vec![
+                    "DescribeConfigs --cluster",
+                    "Alter AlterConfigs DescribeConfigs --cluster",
+                ],
+            ),
+            (
+                with("[mirror.policy]\non_divergence = \"recreate\"\nrescue = false\n"),
+                Current,
+                vec!["Create --topic 't.diverged.' prefixed"],
+            ),
+            (
+                with(takeover),
+                Current,
+                vec![
+                    "Describe --topic '*'",
+                    "Read --group '*'",
+                    "Describe Alter ClusterAction DescribeConfigs --cluster",
+                ],
+            ),
+        ] {
+            let mut found = short(&more, Extras::default(), version).concat();
+            found.retain(|command| !base.contains(command));
+            assert_eq!(found, wanted, "{more}");
+        }
+    }
+
+    #[test]
+    fn mirrors_of_one_source_share_a_script() {
+        let mirror = |name: &str, server: &str| {
+            format!(
+                "[[mirror]]\nname = \"{name}\"\n[mirror.source]\nbootstrap_servers = [\"{server}\"]\n\
+                 [mirror.topics]\ninclude = [\"{name}\"]\n"
+            )
+        };
+        let (same, other) = (mirror("u", "s:9092"), mirror("v", "o:9092"));
+        let more = format!("{NO_GROUPS}{same}{other}");
+        let found = short(&more, Extras::default(), Version::Current);
+        let first: Vec<&str> = found.iter().map(|script| script[0].as_str()).collect();
+        let wanted = [
+            "Read Describe DescribeConfigs --topic t --topic u",
+            "Read Describe DescribeConfigs --topic v",
+            "COPY --topic t --topic u --topic v",
+        ];
+        assert_eq!(first, wanted);
+    }
+}

@@ -1,0 +1,108 @@
+//! Asks a cluster for the facts that its script depends on. Must not decide which rights are needed.
+
+use std::sync::Arc;
+
+use super::needed::Version;
+use super::rights::{Kind, Rights};
+use super::scope::Scope;
+use crate::cli::survey::Connected;
+use crate::domain::topics::read_only::{probe, probe_group};
+use crate::kafka::acls::describe_acls_like;
+use crate::kafka::admin::describe_groups;
+use crate::kafka::connection::Connection;
+use crate::kafka::group_configs::knows_group_configs;
+use crate::kafka::permissions::{
+    ALTER, DESCRIBE, Operation, READ, allowed, lacks, takes_markers_with_alter,
+};
+use crate::wire::error_code::ErrorCode;
+
+/// The version of the oldest broker.
+pub(super) fn version(connected: &Connected) -> Version {
+    let of_broker = |connection: &Connection| {
+        if knows_group_configs(connection) {
+            Version::Current
+        } else if takes_markers_with_alter(connection) {
+            Version::Before4
+        } else {
+            Version::Before3_8
+        }
+    };
+    let brokers = connected.brokers.iter();
+    let versions = brokers.map(|(_, connection)| of_broker(connection));
+    versions.min().unwrap_or_default()
+}
+
+/// True if the cluster says that it has no authorizer. Kafka's tool fails there.
+pub(super) async fn has_no_authorizer(connected: &Connected) -> bool {
+    let Ok(connection) = connected.any().await else {
+        return false;
+    };
+    let rule = probe(&probe_group(0));
+    let found = describe_acls_like(&connection, &rule, false, connected.timeout).await;
+    found.is_err_and(|error| error.code() == Some(ErrorCode::SECURITY_DISABLED))
+}
+
+/// True if the cluster shows that one of the rights is missing.
+pub(super) async fn lacks_any(connected: &Connected, rights: &Rights) -> bool {
+    lacks_on_topics(connected, &rights.of(Kind::Topic)).await
+        || lacks_on_groups(connected, &rights.of(Kind::Group)).await
+        || lacks_on_cluster(connected, &rights.of(Kind::Cluster)).await
+}
+
+type Needed<'r> = [(&'r Scope, Vec<Operation>)];
+
+fn examples(needed: &Needed<'_>) -> Vec<Arc<str>> {
+    let scopes = needed.iter();
+    scopes.map(|(scope, _)| scope.example().into()).collect()
+}
+
+fn lacks_one(bits: i32, operations: &[Operation]) -> bool {
+    operations.iter().any(|operation| lacks(bits, *operation))
+}
+
+async fn lacks_on_topics(connected: &Connected, needed: &Needed<'_>) -> bool {
+    let Ok(connection) = connected.any().await else {
+        return false;
+    };
+    let names = examples(needed);
+    let found = allowed(&connection, &names, connected.timeout).await;
+    let found = found.unwrap_or_default();
+    names.iter().zip(needed).any(|(name, (_, operations))| {
+        let bits = found.get(name);
+        bits.is_some_and(|bits| lacks_one(*bits, operations))
+    })
+}
+
+/// Every broker shows a missing Describe, and the coordinator also a missing Read.
+async fn lacks_on_groups(connected: &Connected, needed: &Needed<'_>) -> bool {
+    if needed.is_empty() {
+        return false;
+    }
+    let names = examples(needed);
+    let describe = |connection| describe_groups(connection, &names, connected.timeout);
+    let responses = connected.on_each_broker(describe).await.into_iter();
+    let mut groups = responses.flat_map(|(_, groups)| groups.unwrap_or_default());
+    let needs_read = |group: &str| {
+        let mut all = names.iter().zip(needed);
+        all.any(|(name, (_, operations))| **name == *group && operations.contains(&READ))
+    };
+    groups.any(|group| match ErrorCode(group.error_code) {
+        ErrorCode::GROUP_AUTHORIZATION_FAILED => true,
+        ErrorCode::NONE => {
+            needs_read(group.group_id.as_str()) && lacks(group.authorized_operations, READ)
+        }
+        _ => false,
+    })
+}
+
+async fn lacks_on_cluster(connected: &Connected, needed: &Needed<'_>) -> bool {
+    let Some((_, operations)) = needed.first() else {
+        return false;
+    };
+    // Brokers show the operations only to a principal with Describe, which Alter implies.
+    let needs_describe = operations.contains(&DESCRIBE) || operations.contains(&ALTER);
+    connected
+        .rights()
+        .await
+        .is_ok_and(|bits| (needs_describe || !lacks(bits, DESCRIBE)) && lacks_one(bits, operations))
+}

@@ -1,0 +1,129 @@
+//! Turns patterns of names into the names and prefixes that an ACL can have. Must not know operations.
+
+use regex_syntax::hir::literal::{Extractor, Literal};
+
+use crate::config::NamePatterns;
+
+/// The longest name of a topic.
+const LONGEST_NAME: usize = 249;
+
+/// The names that one ACL applies to.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(in crate::cli::check) enum Scope {
+    Name(String),
+    Prefix(String),
+    All,
+}
+
+impl Scope {
+    /// The scopes of all patterns.
+    pub(in crate::cli::check) fn of_all(patterns: &NamePatterns) -> Vec<Self> {
+        patterns.texts().flat_map(Self::of).collect()
+    }
+
+    /// Scopes that together have the matches of a pattern. They are wider if an ACL cannot express the pattern.
+    pub(in crate::cli::check) fn of(pattern: &str) -> Vec<Self> {
+        let Ok(parsed) = regex_syntax::parse(&with_literal_dots(pattern)) else {
+            return vec![Self::All];
+        };
+        let mut extractor = Extractor::new();
+        let beginnings = extractor.limit_literal_len(LONGEST_NAME).extract(&parsed);
+        match beginnings.literals() {
+            Some(literals) => literals.iter().filter_map(Self::of_literal).collect(),
+            None => vec![Self::All],
+        }
+    }
+
+    fn of_literal(literal: &Literal) -> Option<Self> {
+        // The limit of the length can cut a character.
+        let chunk = literal.as_bytes().utf8_chunks().next();
+        let text = chunk.map_or("", |chunk| chunk.valid()).to_owned();
+        match (literal.is_exact(), text.is_empty()) {
+            (true, true) => None,
+            (true, false) => Some(Self::Name(text)),
+            (false, true) => Some(Self::All),
+            (false, false) => Some(Self::Prefix(text)),
+        }
+    }
+
+    /// The resource name of the ACL.
+    pub(super) fn name(&self) -> &str {
+        match self {
+            Self::Name(name) | Self::Prefix(name) => name,
+            Self::All => "*",
+        }
+    }
+
+    /// The scopes that have all names of this scope, and more.
+    pub(super) fn wider(&self) -> Vec<Self> {
+        let (Self::Name(name) | Self::Prefix(name)) = self else {
+            return Vec::new();
+        };
+        let prefixes = (1..=name.len()).filter_map(|end| name.get(..end));
+        let prefixes = prefixes.map(|prefix| Self::Prefix(prefix.to_owned()));
+        let others = prefixes.filter(|prefix| prefix != self);
+        others.chain([Self::All]).collect()
+    }
+
+    /// A name that only an ACL of this scope, or of a wider scope, applies to.
+    pub(in crate::cli::check) fn example(&self) -> String {
+        match self {
+            Self::Name(name) => name.clone(),
+            Self::Prefix(prefix) => format!("{prefix}truemirror-probe"),
+            Self::All => "any.truemirror-probe".to_owned(),
+        }
+    }
+}
+
+/// Takes a dot between two letters or digits for itself. Otherwise `com.acme.orders` would need rights on all names that begin with `com`.
+fn with_literal_dots(pattern: &str) -> String {
+    let is_of_name = |c: char| c.is_ascii_alphanumeric() || matches!(c, '_' | '-');
+    let mut text = String::new();
+    let mut chars = pattern.chars().peekable();
+    while let Some(c) = chars.next() {
+        if c == '.' && text.ends_with(is_of_name) && chars.peek().copied().is_some_and(is_of_name) {
+            text.push('\\');
+        }
+        text.push(c);
+    }
+    text
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_pattern_becomes_names_prefixes_or_the_wildcard() {
+        for (pattern, wanted) in [
+            ("orders", "orders"),
+            ("com.acme.orders", "com.acme.orders"),
+            (r"^com\.acme$", "com.acme"),
+            ("payments-.*", "payments-*"),
+            ("com.acme.*", "com.acme*"),
+            (r"com\.acme\..+", "com.acme.*"),
+            ("orders-..", "orders-*"),
+            (r"orders-\d+", "orders-*"),
+            ("orders|stock-.*", "orders stock-*"),
+            ("orders-(eu|us)", "orders-eu orders-us"),
+            ("shard[12]", "shard1 shard2"),
+            ("orders?", "order orders"),
+            ("(orders)?", "orders"),
+            (".*", "*"),
+            (".*-events", "*"),
+            ("[a-z]+", "*"),
+            ("orders|.*-events", "*"),
+            ("", ""),
+        ] {
+            let shown = |scope: &Scope| match scope {
+                Scope::Prefix(prefix) => format!("{prefix}*"),
+                other => other.name().to_owned(),
+            };
+            let mut found: Vec<String> = Scope::of(pattern).iter().map(shown).collect();
+            found.sort();
+            assert_eq!(found.join(" "), wanted, "{pattern}");
+        }
+        let long = "n".repeat(LONGEST_NAME);
+        assert_eq!(Scope::of(&long), [Scope::Name(long.clone())]);
+    }
+}

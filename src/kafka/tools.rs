@@ -1,0 +1,192 @@
+//! Commands of Kafka's own tools that an operator can paste into a shell. Must not run them, nor decide which rights are needed.
+
+use super::cluster::{Cluster, ClusterOptions, Side};
+use super::dial::Secured;
+
+/// Stands for a principal that only the broker knows. A shell refuses the command until the variable is set.
+const UNKNOWN_PRINCIPAL: &str = "\"User:${KAFKA_USER:?}\"";
+
+/// Builds commands of Kafka's tools for one cluster.
+#[derive(Clone, Debug)]
+pub(crate) struct Tools {
+    side: Side,
+    server: String,
+    /// The client settings of the cluster's administrator, if connections need TLS or a login.
+    admin_file: Option<String>,
+    /// Gives the principal of grants.
+    login: Secured,
+    /// Replaces the principal of `login`.
+    principal: Option<String>,
+}
+
+impl Cluster {
+    /// The commands for this cluster and our principal.
+    pub(crate) fn tools(&self) -> Tools {
+        Tools::new(self.options())
+    }
+}
+
+impl Tools {
+    pub(crate) fn new(options: &ClusterOptions) -> Self {
+        let server = options.bootstrap_servers.first();
+        let server = server.cloned().unwrap_or_default();
+        // Not named after the side: on the way back, the password of one cluster would go to the other.
+        let name = server.replace(['[', ']'], "").replace(':', "-");
+        let is_secured = !options.secured.is_plaintext();
+        Self {
+            side: options.side,
+            server,
+            admin_file: is_secured.then(|| format!("admin-{name}.properties")),
+            login: options.secured.clone(),
+            principal: None,
+        }
+    }
+
+    /// For a cluster at `b:9092` without TLS and login.
+    #[cfg(test)]
+    pub(crate) fn example(side: Side) -> Self {
+        Self::new(&ClusterOptions::new(side, vec!["b:9092".to_owned()]))
+    }
+
+    /// The same with the principal of another login.
+    pub(crate) fn with_login(self, login: Secured) -> Self {
+        Self { login, ..self }
+    }
+
+    /// The same with a principal and an administrator's file that the operator has named.
+    pub(crate) fn with_names(self, principal: Option<String>, admin_file: Option<String>) -> Self {
+        Self {
+            principal,
+            admin_file: admin_file.or(self.admin_file),
+            ..self
+        }
+    }
+
+    pub(crate) const fn side(&self) -> Side {
+        self.side
+    }
+
+    pub(crate) fn server(&self) -> &str {
+        &self.server
+    }
+
+    pub(crate) fn admin_file(&self) -> Option<&str> {
+        self.admin_file.as_deref()
+    }
+
+    /// The start of a command: the tool and its connection to the cluster.
+    pub(crate) fn command(&self, tool: &str) -> String {
+        let start = format!("{tool} --bootstrap-server {}", quoted(&self.server));
+        match &self.admin_file {
+            Some(file) => format!("{start} --command-config {}", quoted(file)),
+            None => start,
+        }
+    }
+
+    /// The command that grants operations; `resources` are its arguments, `--cluster`, or `--topic` or `--group` and a name.
+    pub(crate) fn grant(&self, operations: &[&str], resources: &[&str]) -> String {
+        let principal = self.principal.clone().or_else(|| self.login.principal());
+        let principal = principal.map_or_else(|| UNKNOWN_PRINCIPAL.to_owned(), |it| quoted(&it));
+        let command = self.command("kafka-acls.sh");
+        let mut words = vec![format!("{command} --add --allow-principal {principal}")];
+        words.extend(operations.iter().map(|name| format!("--operation {name}")));
+        words.extend(resources.iter().map(|word| quoted(word)));
+        words.join(" ")
+    }
+
+    /// The command that grants operations on several resources. `kind` is `--topic` or `--group`.
+    pub(crate) fn grant_each(
+        &self,
+        operations: &[&str],
+        kind: &str,
+        names: &[impl AsRef<str>],
+    ) -> String {
+        let resources = names.iter().flat_map(|name| [kind, name.as_ref()]);
+        self.grant(operations, &resources.collect::<Vec<_>>())
+    }
+
+    /// The end of a message about a missing right.
+    pub(crate) fn remedy(&self, operations: &[&str], resources: &[&str]) -> String {
+        let command = self.grant(operations, resources);
+        format!("grant it at the {}: {command}", self.side)
+    }
+
+    /// The command about the configs of a topic. `action` is `--describe` or `--alter`.
+    pub(crate) fn topic_configs(&self, action: &str, topic: &str) -> String {
+        let (command, topic) = (self.command("kafka-configs.sh"), quoted(topic));
+        format!("{command} {action} --entity-type topics --entity-name {topic}")
+    }
+
+    /// The command that shows the partitions of a topic.
+    pub(crate) fn describe_topic(&self, topic: &str) -> String {
+        let command = self.command("kafka-topics.sh");
+        format!("{command} --describe --topic {}", quoted(topic))
+    }
+
+    /// The command that removes the ACL of `read_only = "acl"` from a topic.
+    pub(crate) fn allow_writes(&self, topic: &str) -> String {
+        let (command, topic) = (self.command("kafka-acls.sh"), quoted(topic));
+        format!(
+            "{command} --remove --force --deny-principal 'User:*' --operation Write --topic {topic}"
+        )
+    }
+}
+
+/// Quotes a word for the shell.
+pub(crate) fn quoted(word: &str) -> String {
+    let plain = |c: char| c.is_ascii_alphanumeric() || "-_.:@/".contains(c);
+    // A dot or a colon at the end of a message would look like punctuation.
+    if !word.is_empty() && word.chars().all(plain) && !word.ends_with(['.', ':']) {
+        return word.to_owned();
+    }
+    format!("'{}'", word.replace('\'', r"'\''"))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+    use crate::config::Security;
+
+    fn tools(server: &str, keys: &str) -> Tools {
+        let security = Security::parse("f", keys).unwrap();
+        Tools::new(&ClusterOptions {
+            secured: Secured::for_command(&security, "source", Duration::from_secs(1)),
+            ..ClusterOptions::new(Side::Source, vec![server.to_owned()])
+        })
+    }
+
+    #[test]
+    fn commands_name_our_principal() {
+        assert_eq!(
+            tools("b:9092", "").grant(&["Read", "Write"], &["--topic", "t"]),
+            "kafka-acls.sh --bootstrap-server b:9092 --add --allow-principal User:ANONYMOUS --operation Read --operation \
+             Write --topic t"
+        );
+        let login =
+            "protocol = \"SASL_PLAINTEXT\"\nusername = \"o'hara at work\"\npassword_env = \"P\"";
+        assert_eq!(
+            tools("b:9092", login).grant(&["Alter"], &["--cluster"]),
+            r"kafka-acls.sh --bootstrap-server b:9092 --command-config admin-b-9092.properties --add --allow-principal 'User:o'\''hara at work' --operation Alter --cluster"
+        );
+        let token = "protocol = \"SASL_PLAINTEXT\"\nsasl_mechanism = \"OAUTHBEARER\"\noauth_token_file = \"t\"";
+        assert_eq!(
+            tools("[::1]:9092", token).grant(&["Read"], &["--group", "*"]),
+            "kafka-acls.sh --bootstrap-server '[::1]:9092' --command-config admin---1-9092.properties --add --allow-principal \
+             \"User:${KAFKA_USER:?}\" --operation Read --group '*'"
+        );
+    }
+
+    #[test]
+    fn a_name_stays_one_word() {
+        for (word, wanted) in [
+            ("orders.v1", "orders.v1"),
+            ("orders.diverged.", "'orders.diverged.'"),
+            ("", "''"),
+            ("a b;$(c)", "'a b;$(c)'"),
+        ] {
+            assert_eq!(quoted(word), wanted);
+        }
+    }
+}

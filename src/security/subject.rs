@@ -1,0 +1,77 @@
+//! Writes the subject of a certificate as Java does (RFC 2253): a broker makes a client's principal of this text. Must not read files.
+
+use rustls::pki_types::CertificateDer;
+use x509_parser::prelude::{AttributeTypeAndValue, FromDer as _, X509Certificate};
+
+/// The attributes that have a keyword in RFC 2253.
+const KEYWORDS: [(&str, &str); 9] = [
+    ("2.5.4.3", "CN"),
+    ("2.5.4.6", "C"),
+    ("2.5.4.7", "L"),
+    ("2.5.4.8", "ST"),
+    ("2.5.4.9", "STREET"),
+    ("2.5.4.10", "O"),
+    ("2.5.4.11", "OU"),
+    ("0.9.2342.19200300.100.1.1", "UID"),
+    ("0.9.2342.19200300.100.1.25", "DC"),
+];
+
+/// `None` if the subject is empty or has an unusual encoding.
+pub(super) fn subject(certificate: &CertificateDer<'_>) -> Option<String> {
+    let (_, parsed) = X509Certificate::from_der(certificate).ok()?;
+    let mut names = Vec::new();
+    for name in parsed.subject().iter() {
+        let attributes: Option<Vec<String>> = name.iter().map(attribute).collect();
+        names.push(attributes?.join("+"));
+    }
+    names.reverse();
+    (!names.is_empty()).then(|| names.join(","))
+}
+
+fn attribute(attribute: &AttributeTypeAndValue<'_>) -> Option<String> {
+    let oid = attribute.attr_type().to_id_string();
+    if let Some((_, keyword)) = KEYWORDS.iter().find(|(known, _)| *known == oid) {
+        return Some(format!("{keyword}={}", escaped(attribute.as_str().ok()?)));
+    }
+    // Other values are DER in hexadecimal digits. A length below 128 takes one byte.
+    let value = attribute.attr_value();
+    let length = u8::try_from(value.data.len()).ok().filter(|n| *n < 128)?;
+    let header = [u8::try_from(value.tag().0).ok()?, length];
+    let bytes = header.iter().chain(value.data);
+    let digits: Vec<String> = bytes.map(|byte| format!("{byte:02x}")).collect();
+    Some(format!("{oid}=#{}", digits.concat()))
+}
+
+fn escaped(value: &str) -> String {
+    let start = value
+        .len()
+        .saturating_sub(value.trim_start_matches(' ').len());
+    let inner = start..value.trim_end_matches(' ').len();
+    let mut text = String::new();
+    for (at, c) in value.char_indices() {
+        if ",=+<>#;\"\\".contains(c) || !inner.contains(&at) {
+            text.push('\\');
+        }
+        text.push(c);
+    }
+    text
+}
+
+#[cfg(test)]
+mod tests {
+    use rustls::pki_types::pem::PemObject as _;
+
+    use super::*;
+
+    /// The expected text is that of Java's `X500Principal.getName()`.
+    #[test]
+    fn a_subject_is_written_as_java_writes_it() {
+        let pem = include_bytes!("../../tests/data/subject.pem");
+        let certificate = CertificateDer::from_pem_slice(pem).unwrap();
+        assert_eq!(
+            subject(&certificate).unwrap(),
+            r"1.2.840.113549.1.9.1=#16076140622e6f7267,CN=\ true mirror\#1,OU=a\=b+UID=7,O=Acme\, Inc.,C=DE,DC=org"
+        );
+        assert_eq!(subject(&CertificateDer::from(vec![0])), None);
+    }
+}

@@ -1,0 +1,103 @@
+//! `truemirror check --grants` before a cluster responds: its output is a script, whatever the names are. Must not need a broker.
+
+use std::process::{Command, Output};
+
+use rcgen::{CertificateParams, DnType, KeyPair};
+
+use crate::support::operate::text;
+use crate::support::process::free_port;
+
+/// Runs `check --grants` for two clusters that refuse connections. `security` are keys for the source.
+fn grants(security: &str, groups: &str, arguments: &[&str]) -> Output {
+    let (source, destination) = (free_port(), free_port());
+    let config = format!(
+        "[destination]\nbootstrap_servers = [\"127.0.0.1:{destination}\"]\n[[mirror]]\nname = \"m\"\n\
+         [mirror.source]\nbootstrap_servers = [\"127.0.0.1:{source}\"]\n[mirror.source.security]\n{security}\n\
+         [mirror.topics]\ninclude = [\"orders\"]\n[mirror.groups]\ninclude = [{groups:?}]\n"
+    );
+    let file = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&file, config).unwrap();
+    let mut command = Command::new(env!("CARGO_BIN_EXE_truemirror"));
+    command.args(["check", "--grants", "--config"]);
+    command.arg(file.path()).args(arguments).output().unwrap()
+}
+
+/// Runs the printed commands with a tool that prints each argument in brackets.
+fn pasted(output: &Output) -> Output {
+    assert!(output.status.success(), "{output:?}");
+    let script = text(&output.stdout).replace("kafka-acls.sh ", "printf '[%s]' ");
+    let mut shell = Command::new("sh");
+    shell.args(["-euc", &script]).env_remove("KAFKA_USER");
+    shell.output().unwrap()
+}
+
+#[test]
+fn the_output_has_only_commands_and_names_stay_text() {
+    let login =
+        "protocol = \"SASL_PLAINTEXT\"\nusername = \"o'hara $HOME\"\npassword_env = \"PATH\"";
+    let output = grants(login, "a b;c", &["--for", "drill"]);
+    let script = text(&output.stdout);
+    let scripts: Vec<&str> = script.split("\n\n").collect();
+    assert_eq!(scripts.len(), 2, "{script}");
+    for (script, is_secured) in scripts.iter().zip([true, false]) {
+        for line in script.lines() {
+            assert!(
+                line.starts_with("kafka-acls.sh --bootstrap-server "),
+                "{line}"
+            );
+            let has_file = line.contains("--command-config admin-127.0.0.1-");
+            assert_eq!(has_file, is_secured, "{line}");
+        }
+    }
+    assert!(text(&output.stderr).contains("assume that the source"));
+    let words = text(&pasted(&output).stdout);
+    for word in ["[User:o'hara $HOME]", "[a b;c]", "[truemirror-drill-]"] {
+        assert!(words.contains(word), "{word} in {words}");
+    }
+}
+
+#[test]
+fn the_principal_of_a_certificate_is_its_subject() {
+    let mut params = CertificateParams::default();
+    params.distinguished_name = rcgen::DistinguishedName::new();
+    let subject = &mut params.distinguished_name;
+    subject.push(DnType::OrganizationName, "Acme");
+    subject.push(DnType::CommonName, "true mirror");
+    let key = KeyPair::generate().unwrap();
+    let directory = tempfile::tempdir().unwrap();
+    let [cert_file, key_file] = ["cert", "key"].map(|name| directory.path().join(name));
+    std::fs::write(&cert_file, params.self_signed(&key).unwrap().pem()).unwrap();
+    std::fs::write(&key_file, key.serialize_pem()).unwrap();
+    let security = format!(
+        "protocol = \"SSL\"\nca_file = {cert_file:?}\ncert_file = {cert_file:?}\nkey_file = {key_file:?}"
+    );
+    let words = text(&pasted(&grants(&security, "g", &[])).stdout);
+    assert!(words.contains("[User:CN=true mirror,O=Acme]"), "{words}");
+}
+
+#[test]
+fn an_unknown_principal_gets_no_rights_until_it_is_named() {
+    let token = "protocol = \"SASL_PLAINTEXT\"\nsasl_mechanism = \"OAUTHBEARER\"\noauth_token_file = \"token\"";
+    let ran = pasted(&grants(token, "g", &["--side", "source"]));
+    assert!(!ran.status.success() && ran.stdout.is_empty(), "{ran:?}");
+    assert!(text(&ran.stderr).contains("KAFKA_USER"), "{ran:?}");
+
+    let named = "--side source --principal User:me --admin-config eu.properties";
+    let named: Vec<&str> = named.split(' ').collect();
+    let words = text(&pasted(&grants(token, "g", &named)).stdout);
+    let start = "[--command-config][eu.properties][--add][--allow-principal][User:me]";
+    assert_eq!(words.matches(start).count(), 3, "{words}");
+    assert_eq!(words.matches("[--add]").count(), 3, "{words}");
+
+    for wrong in [
+        &["--principal", "me"][..],
+        &["--admin-config", "eu.properties"],
+        &["--json"],
+    ] {
+        assert_eq!(
+            grants(token, "g", wrong).status.code(),
+            Some(2),
+            "{wrong:?}"
+        );
+    }
+}
