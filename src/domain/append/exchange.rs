@@ -12,6 +12,9 @@ pub const DRAIN: Duration = Duration::from_millis(500);
 /// The broker's default of `producer.id.expiration.ms`, for a destination that does not tell its value.
 pub const PRODUCER_EXPIRATION: Duration = Duration::from_secs(24 * 60 * 60);
 
+/// Kafka's error code for a request that the broker does not support.
+const UNSUPPORTED_VERSION: i16 = 35;
+
 /// The configuration of one partition's machine.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AppendConfig {
@@ -126,7 +129,7 @@ pub enum FillResponse {
     Written,
     /// Any error code. It does not say whether fillers were applied.
     Error(i16),
-    /// truemirror has no permission to write markers.
+    /// truemirror has no permission to write markers, or the broker does not support the request (UNSUPPORTED_VERSION).
     Denied(i16),
     /// No response.
     Lost,
@@ -192,10 +195,7 @@ pub enum AppendFailure {
         offset: Option<i64>,
     },
     /// The destination refuses control batches.
-    #[error(
-        "offset {offset} needs a control batch and the destination refuses WriteTxnMarkers with error code {code}; \
-         grant ClusterAction on the destination cluster to truemirror's principal (from Kafka 3.8 on, Alter is enough)"
-    )]
+    #[error("{}", fill_denial(*offset, *code))]
     FillDenied {
         /// First offset to fill.
         offset: i64,
@@ -214,9 +214,23 @@ impl AppendFailure {
     pub fn is_permanent(&self) -> bool {
         match self {
             Self::ForeignWriter { .. } | Self::Differs { .. } | Self::EpochsUsedUp(_) => true,
-            Self::Refused { .. } | Self::TooLarge { .. } | Self::FillDenied { .. } => false,
+            Self::FillDenied { code, .. } => *code == UNSUPPORTED_VERSION,
+            Self::Refused { .. } | Self::TooLarge { .. } => false,
         }
     }
+}
+
+fn fill_denial(offset: i64, code: i16) -> String {
+    if code == UNSUPPORTED_VERSION {
+        return format!(
+            "the destination does not support WriteTxnMarkers, which truemirror needs to fill offset {offset}; \
+             use a destination with this request (Apache Kafka 2.8 or later), or exclude the topic"
+        );
+    }
+    format!(
+        "offset {offset} needs a control batch and the destination refuses WriteTxnMarkers with error code {code}; \
+         grant ClusterAction on the destination cluster to truemirror's principal (from Kafka 3.8 on, Alter is enough)"
+    )
 }
 
 /// Why a machine reads the destination's log again.

@@ -86,6 +86,9 @@ pub(crate) fn failed(
         AppendFailure::Differs { reason, offset } => {
             ("diverged", reason.clone(), Cause::of_difference(*offset))
         }
+        AppendFailure::FillDenied { .. } if failure.is_permanent() => {
+            ("fill", reason, Cause::Permanent)
+        }
         AppendFailure::FillDenied { .. } => ("fill", reason, Cause::Passing),
     };
     partition.fail(kind, reason, cause, cx, effects);

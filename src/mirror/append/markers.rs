@@ -8,6 +8,7 @@ use std::time::Duration;
 use crate::domain::append::FillResponse;
 use crate::domain::types::{ProducerEpoch, ProducerId, TopicPartition};
 use crate::kafka::cluster::{Cluster, Lane};
+use crate::kafka::connection::RequestError;
 use crate::mirror::context::Context;
 use crate::mirror::effects::Effects;
 use crate::mirror::keys::{MarkerLane, Tag};
@@ -153,17 +154,29 @@ async fn write(
     };
     let connection = cluster.broker(lane.broker, purpose).await;
     let request = request(&sent);
-    let response = match connection {
+    let responses = match connection {
         Ok(connection) if !request.markers.is_empty() => {
-            connection.call(&request, timeout).await.ok()
+            match connection.call(&request, timeout).await {
+                Ok(response) => responses(&sent, response),
+                Err(error) => vec![without_response(&error); sent.len()],
+            }
         }
-        _ => None,
+        _ => vec![FillResponse::Lost; sent.len()],
     };
-    let responses = responses(&sent, response.unwrap_or_default());
     Response::Filled(
         lane,
         sent.iter().map(|one| one.tag).zip(responses).collect(),
     )
+}
+
+/// The outcome of a request that got no response. No retry helps if the broker lacks the request.
+fn without_response(error: &RequestError) -> FillResponse {
+    match error {
+        RequestError::UnsupportedVersion(_) => {
+            FillResponse::Denied(ErrorCode::UNSUPPORTED_VERSION.0)
+        }
+        _ => FillResponse::Lost,
+    }
 }
 
 /// The request leaves out fillers whose permit has ended.
@@ -214,7 +227,8 @@ fn responses(sent: &[Fillers], response: WriteTxnMarkersResponse) -> Vec<FillRes
             Some(&ErrorCode::NONE) => FillResponse::Written,
             Some(
                 code @ (&ErrorCode::CLUSTER_AUTHORIZATION_FAILED
-                | &ErrorCode::TOPIC_AUTHORIZATION_FAILED),
+                | &ErrorCode::TOPIC_AUTHORIZATION_FAILED
+                | &ErrorCode::UNSUPPORTED_VERSION),
             ) => FillResponse::Denied(code.0),
             Some(code) => FillResponse::Error(code.0),
         }
@@ -227,6 +241,8 @@ mod tests {
     use std::sync::LazyLock;
 
     use super::*;
+    use crate::domain::append::AppendFailure;
+    use crate::kafka::connection::UnsupportedVersion;
     use crate::kafka::group::GroupHandle;
     use crate::mirror::ownership::{Ownership, Permits};
     use crate::wire::api::txn_markers::{
@@ -307,6 +323,33 @@ mod tests {
                 FillResponse::Lost
             ]
         );
+    }
+
+    #[test]
+    fn a_broker_without_the_request_is_a_permanent_failure() {
+        let api = "WriteTxnMarkers";
+        let lacking = RequestError::UnsupportedVersion(UnsupportedVersion {
+            api,
+            min: 1,
+            max: 1,
+            broker: None,
+        });
+        let FillResponse::Denied(code) = without_response(&lacking) else {
+            panic!("the request is sent again");
+        };
+        let failure = AppendFailure::FillDenied { offset: 7, code };
+        assert!(failure.is_permanent());
+        let reason = failure.to_string();
+        assert!(
+            reason.contains("does not support WriteTxnMarkers"),
+            "{reason}"
+        );
+
+        let code = ErrorCode::CLUSTER_AUTHORIZATION_FAILED.0;
+        assert!(!AppendFailure::FillDenied { offset: 7, code }.is_permanent());
+        let after = Duration::from_secs(1);
+        let late = RequestError::TimedOut { api, after };
+        assert_eq!(without_response(&late), FillResponse::Lost);
     }
 
     #[test]

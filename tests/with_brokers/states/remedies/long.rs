@@ -511,3 +511,16 @@ async fn a_topic_is_excluded_from_another_mirror_and_started_here() {
     case.fails("source and destination differ").await;
     case.mirrors_again().await;
 }
+
+// ---- the destination lacks a request
+
+#[tokio::test]
+async fn a_stop_without_control_records_ends_without_a_fence() {
+    let turn = proxied_pair().await;
+    let proxy = turn.destination.proxy();
+    proxy.add(super::without_control_records());
+    let mut case = Case::healthy((turn.source, turn.destination), "").await;
+    stop_and_time(&mut case.daemon, &case.topic, 1).await;
+    let words = ["fenced=false", "does not support WriteTxnMarkers"];
+    case.daemon.wait_logged(&words).await;
+}

@@ -6,20 +6,24 @@ mod long;
 
 use std::path::Path;
 
+use kafka_protocol::messages::ApiVersionsResponse;
+
+use self::case::Case;
 use crate::support::checker::{CheckOptions, assert_equal};
 use crate::support::daemon::{Daemon, config};
 use crate::support::kafka::{shared_pair, unique};
 use crate::support::operate::{check, delete_when_restored, done};
 use crate::support::pairs::proxied_pair;
 use crate::support::poll_until;
-use crate::support::producer::records;
-use crate::support::proxy::Mode;
+use crate::support::producer::{Producer, ProducerOptions, records};
+use crate::support::proxy::{Action, Mode, Rule};
+use crate::support::raw::{API_VERSIONS, on_answer};
 use crate::support::status::{partition, wait_failed, wait_mirrored};
-use crate::support::steps::{arrives, end, end_of, produce, start, wait_in};
+use crate::support::steps::{arrives, end, end_of, produce, restart, start, wait_in};
 
 /// Reasons that tests of other subjects follow: the words, the file, and the beginning of the test's name.
 #[rustfmt::skip]
-const FOLLOWED_ELSEWHERE: [(&str, &str, &str); 10] = [
+const FOLLOWED_ELSEWHERE: [(&str, &str, &str); 11] = [
     ("changed by another writer", "states/commands", "a_failure_and_its_reason_survive"),
     ("the destination topic was deleted", "states/commands", "a_failure_and_its_reason_survive"),
     ("is not equal to the source at offset", "verification/background", "a_copied_record_that_is_another"),
@@ -30,6 +34,7 @@ const FOLLOWED_ELSEWHERE: [(&str, &str, &str); 10] = [
     ("the source refuses Fetch", "security/connections", "a_missing_right_stops"),
     ("DescribeConfigs", "security/connections", "a_missing_right_stops"),
     ("the destination refuses the batch", "records/batches", "records_without_keys_from_before"),
+    ("does not support WriteTxnMarkers", "states/remedies/mod", "a_destination_without_control_records"),
 ];
 
 #[test]
@@ -134,6 +139,38 @@ async fn what_a_silent_source_holds_is_not_known_and_a_silent_destination_holds_
     // A process that takes too long for it does not end well.
     end(&mut daemon).await;
     destination.proxy().set_mode_of_all(Mode::Pass);
+}
+
+/// Brokers behind this rule do not list WriteTxnMarkers.
+fn without_control_records() -> Rule {
+    const WRITE_TXN_MARKERS: i16 = 27;
+    let unlisted = on_answer(|answer: &mut ApiVersionsResponse| {
+        answer
+            .api_keys
+            .retain(|api| api.api_key != WRITE_TXN_MARKERS);
+    });
+    Rule::on(API_VERSIONS, Action::ReplaceAnswer(unlisted))
+}
+
+#[tokio::test]
+async fn a_destination_without_control_records_fails_at_the_first_transaction() {
+    let turn = proxied_pair().await;
+    let (source, destination) = (turn.source, turn.destination);
+    destination.proxy().add(without_control_records());
+    let mut case = Case::healthy((source, destination), "").await;
+    let options = ProducerOptions::default().transactional(&case.topic);
+    let producer = Producer::new(&source.direct_bootstrap(), &options).await;
+    producer.begin().await;
+    producer.produce(&case.topic, 0, &records(2, 3)).await;
+    producer.commit().await;
+    case.fails("does not support WriteTxnMarkers").await;
+    case.fails("NonRetryable").await;
+
+    // Only new connections learn the requests of a broker.
+    destination.proxy().clear();
+    restart(&mut case.daemon).await;
+    case.fails("does not support WriteTxnMarkers").await;
+    case.recovers().await;
 }
 
 #[tokio::test]
