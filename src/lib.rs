@@ -57,6 +57,7 @@
 //! | The commits at the destination that are truemirror's own | `domain/groups/own_commits.rs` |
 //! | The rights that a configuration needs | `cli/check/grants/needed.rs`; `kafka/tools.rs` writes the commands of Kafka's tools |
 //! | A new SASL login | `kafka/login`; its messages go into `wire/sasl`, its keys into `config/security.rs` |
+//! | The tokens of Amazon MSK and Google | `kafka/login/cloud`; only `environment.rs` has the clouds' addresses, and a build for unit tests has none |
 //! | The writer of each offset, and the end of an earlier mirror | `domain/failback/history.rs`; `coordinator/earlier.rs` reads both state topics |
 //! | An existing topic continues | `verify/alignment.rs` |
 //! | The records that `on_divergence` would remove, and the rights for every later step | `removal` |
@@ -158,6 +159,9 @@
 //!
 //! The client is our own, not the crate rskafka: its releases have no deadlines, loop without end after a leader has moved, and know neither raw
 //! batches nor idempotence nor topic configs.
+//!
+//! The logins at Amazon and Google are our own, on ring, hyper and serde_json. They need a signature and a few HTTP requests. aws-config and
+//! aws-sigv4 bring Amazon's runtime, its STS client and a second HMAC; reqsign brings three crates of its own and an XML parser.
 //!
 //! The group's protocol type is "consumer", with an assignor "truemirror": `kafka-consumer-groups.sh --describe` refuses groups of any other
 //! type, and shows the partitions of each process. Addresses, broker ids and fingerprints travel in the user data of the subscriptions.

@@ -4,6 +4,7 @@
 
 mod acls;
 mod changes;
+mod cloud;
 mod document;
 mod filter;
 mod keys;
@@ -22,6 +23,7 @@ use std::time::Duration;
 
 pub use self::acls::AclFilter;
 pub use self::changes::Changes;
+pub use self::cloud::{AwsLogin, CloudProvider};
 pub use self::document::{ConfigError, ConfigErrors};
 use self::document::{Document, Section};
 pub use self::filter::{NameFilter, NamePatterns};

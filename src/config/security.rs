@@ -4,6 +4,7 @@
 use std::fmt;
 use std::path::{Path, PathBuf};
 
+use super::cloud::{CloudProvider, read_provider};
 use super::document::Section;
 
 /// TLS and login of connections to one cluster or to other processes: Kafka's `security.protocol` and its settings.
@@ -132,6 +133,8 @@ pub enum TokenOrigin {
     File(PathBuf),
     /// A program with its arguments, which prints a token.
     Command(Vec<String>),
+    /// The identity of this process in a cloud.
+    Cloud(CloudProvider),
 }
 
 /// A client of a token endpoint.
@@ -262,9 +265,14 @@ fn read_sasl(section: &Section<'_>, requested: bool) -> Option<Sasl> {
     }))
 }
 
-/// The origin of tokens from a file or a program.
+/// The origin of tokens from a file, a program or a cloud.
 fn read_fetched_token(section: &Section<'_>) -> Option<TokenOrigin> {
-    const ORIGINS: [&str; 3] = ["oauth_token_url", "oauth_token_file", "oauth_token_command"];
+    const ORIGINS: [&str; 4] = [
+        "oauth_token_url",
+        "oauth_token_file",
+        "oauth_token_command",
+        "oauth_provider",
+    ];
     let file = path(section, "oauth_token_file");
     let command = section.texts("oauth_token_command", &[]);
     let mut there = ORIGINS.into_iter().filter(|key| section.has(key));
@@ -280,7 +288,8 @@ fn read_fetched_token(section: &Section<'_>) -> Option<TokenOrigin> {
     let command = section
         .has("oauth_token_command")
         .then_some(TokenOrigin::Command(text));
-    file.map(TokenOrigin::File).or(command)
+    let cloud = read_provider(section).map(TokenOrigin::Cloud);
+    file.map(TokenOrigin::File).or(command).or(cloud)
 }
 
 /// Reads `name=value` pairs. Other characters in a name or value could end the SASL message.

@@ -297,7 +297,8 @@ pub enum LoginError {
     NotAsked,
     /// The broker does not offer the configured mechanism.
     #[error(
-        "the broker does not offer {mechanism}, but {offered}: set sasl_mechanism to one of these"
+        "the broker does not offer {mechanism}, but {offered}: {}",
+        mechanism_remedy(offered)
     )]
     Mechanism {
         /// The configured mechanism.
@@ -352,6 +353,17 @@ impl LoginError {
     /// True if the secret may be wrong. More tries with it could lock the account.
     pub(super) fn is_of_secret(&self) -> bool {
         matches!(self, Self::Refused { .. } | Self::Scram { .. })
+    }
+}
+
+/// The remedy for a broker that offers these mechanisms.
+fn mechanism_remedy(offered: &str) -> &'static str {
+    if offered.contains("AWS_MSK_IAM") {
+        "set sasl_mechanism = \"OAUTHBEARER\" and oauth_provider = \"aws\""
+    } else if offered == "GSSAPI" {
+        "truemirror does not support Kerberos; use a listener with another mechanism or with client certificates"
+    } else {
+        "set sasl_mechanism to one of these"
     }
 }
 
@@ -412,9 +424,29 @@ pub enum TokenError {
         /// Host and port.
         endpoint: String,
     },
+    /// A setting, a file or a response of a cloud login cannot be used.
+    #[error("{0}")]
+    Cloud(String),
+    /// The origin of a cloud's credentials gave none.
+    #[error("no credentials from {origin}")]
+    Credentials {
+        /// The origin, in words.
+        origin: String,
+        /// The cause.
+        #[source]
+        source: Box<Self>,
+    },
 }
 
 impl TokenError {
+    /// Names the origin of credentials at which this error occurred.
+    pub(super) fn at(self, origin: &str) -> Self {
+        Self::Credentials {
+            origin: origin.to_owned(),
+            source: Box::new(self),
+        }
+    }
+
     /// True if the same secret would be refused again, and more tries could lock the client.
     pub(super) fn is_refusal(&self) -> bool {
         match self {
@@ -422,7 +454,31 @@ impl TokenError {
                 status.is_client_error() && *status != StatusCode::TOO_MANY_REQUESTS
             }
             Self::Command { .. } => true,
+            Self::Credentials { source, .. } => source.is_refusal(),
             _ => false,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_remedy_names_only_a_login_that_truemirror_has() {
+        for (offered, wanted) in [
+            (
+                "GSSAPI, SCRAM-SHA-512",
+                "set sasl_mechanism to one of these",
+            ),
+            ("GSSAPI", "does not support Kerberos"),
+            ("OAUTHBEARER, AWS_MSK_IAM", "oauth_provider = \"aws\""),
+        ] {
+            let error = LoginError::Mechanism {
+                mechanism: Mechanism::Plain,
+                offered: offered.to_owned(),
+            };
+            assert!(error.to_string().contains(wanted), "{error}");
         }
     }
 }

@@ -3,9 +3,12 @@
 //!
 //! A new mechanism gets a branch in `Login::exchange`, its messages in [`crate::wire::sasl`], and its keys in `config/security.rs`.
 
+mod cloud;
+mod http;
 mod oauth;
 mod refusals;
 mod token_command;
+mod token_response;
 
 use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -41,7 +44,7 @@ const SOONEST_RENEWAL: Duration = Duration::from_millis(1_100);
 /// The part of a session between two tries to get the secret for the next login.
 const RETRY_SHARE: f64 = 0.05;
 
-/// The user name in errors if the token is from a command or a file: we do not know its subject.
+/// The user name in errors if the token is from a command, a file or a cloud: we do not know its subject.
 const SUBJECT: &str = "the token's subject";
 
 /// The most characters of a broker's message that are shown.
@@ -96,6 +99,10 @@ impl Login {
                     TokenOrigin::Command(command) => {
                         (SUBJECT, of_source(TokenSource::command(command, timeout)))
                     }
+                    TokenOrigin::Cloud(provider) => (
+                        SUBJECT,
+                        of_source(TokenSource::cloud(provider, whose, timeout)),
+                    ),
                     TokenOrigin::File(path) => {
                         (SUBJECT, Secrets::Stored(SecretSource::File(path.clone())))
                     }
@@ -172,11 +179,11 @@ impl Login {
         pause.map(|(pause, last)| LoginError::Paused { pause, last })
     }
 
-    async fn secret(&self) -> Result<Secret, LoginError> {
+    async fn secret(&self, broker: &str) -> Result<Secret, LoginError> {
         let source = match &self.secrets {
             Secrets::Stored(source) => source.clone(),
             Secrets::Token(tokens) => {
-                let token = tokens.token().await;
+                let token = tokens.token(broker).await;
                 return token.map_err(LoginError::Token);
             }
         };
@@ -312,7 +319,7 @@ pub(super) async fn log_in(
     timeout: Duration,
     tasks: &tokio_util::task::TaskTracker,
 ) -> Result<(), LoginError> {
-    let secret = login.secret().await?;
+    let secret = login.secret(connection.peer()).await?;
     if let Some(lifetime) = login.log_in(connection, secret, timeout).await? {
         let renewal = renew(Arc::clone(login), connection.downgrade(), lifetime, timeout);
         tasks.spawn(renewal);
@@ -367,7 +374,7 @@ async fn next_secret(
             () = connection.ended() => return None,
         }
         let connection = connection.upgrade()?;
-        let error = match login.secret().await {
+        let error = match login.secret(connection.peer()).await {
             Ok(secret) => match login.paused(connection.peer(), &login.remembered(&secret)) {
                 Some(paused) => paused,
                 None => return Some((connection, secret)),

@@ -102,6 +102,22 @@ fn nothing_is_left_for_later() {
     report(&faults);
 }
 
+/// These tests run the library and the program with the clouds' real addresses. Only unit tests, whose build lacks them, log in at a cloud.
+#[test]
+fn no_test_of_the_program_configures_a_cloud_login() {
+    // Built from parts, so that this file does not find itself.
+    let words = [
+        ["oauth_", "provider"].concat(),
+        ["Cloud", "Provider"].concat(),
+    ];
+    let faults: Vec<_> = files("tests", ".rs")
+        .into_iter()
+        .filter(|(_, text)| words.iter().any(|word| text.contains(word.as_str())))
+        .map(|(name, _)| format!("{name}: test a cloud login in src/kafka/login/cloud"))
+        .collect();
+    report(&faults);
+}
+
 #[test]
 fn no_line_ends_with_a_space() {
     let mut all = sources();
