@@ -371,8 +371,8 @@ struct Batches {
 }
 
 impl Batches {
-    /// See [`never_had_record`]. Offsets must come in order.
-    async fn never_had_record(&mut self, offset: i64) -> Result<bool, ReadError> {
+    /// The batch that has `offset`. Offsets must come in order.
+    async fn at(&mut self, offset: i64) -> Result<Option<&VisibleBatch>, ReadError> {
         let is_passed = |batch: &VisibleBatch| batch.end_offset <= offset;
         while self.current.as_ref().is_none_or(is_passed)
             && let Some(next) = self.reader.next().await?
@@ -380,7 +380,7 @@ impl Batches {
             self.current = Some(next);
         }
         let current = self.current.as_ref();
-        Ok(current.is_some_and(|batch| never_had_record(batch, offset)))
+        Ok(current.filter(|batch| (batch.base_offset..batch.end_offset).contains(&offset)))
     }
 }
 
@@ -423,14 +423,23 @@ async fn fork(
         // As in an alignment, only a later equal record shows that the source had such a record.
         let is_doubtful = theirs.is_none() && shared.is_behind_reverse_stop(offset);
         if compacted && theirs.is_none() {
-            let never_had = source_batches.never_had_record(offset).await;
-            if never_had.map_err(Unread::source)? {
+            // This round copied a record from here. No cleaner puts a filler in its place, so another mirror has replaced the log.
+            let was_record = shared
+                .running()
+                .is_some_and(|round| offset >= round.written_from);
+            let batch = source_batches.at(offset).await.map_err(Unread::source)?;
+            if batch.is_some_and(|batch| {
+                never_had_record(batch, offset) || (was_record && batch.aborts.is_some())
+            }) {
                 break offset;
             }
         }
         if compacted && ours.is_none() {
-            let never_had = destination_batches.never_had_record(offset).await;
-            if never_had.map_err(Unread::destination)? {
+            let batch = destination_batches
+                .at(offset)
+                .await
+                .map_err(Unread::destination)?;
+            if batch.is_some_and(|batch| never_had_record(batch, offset)) {
                 break offset;
             }
         }
