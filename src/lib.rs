@@ -58,6 +58,7 @@
 //! | The rights that a configuration needs | `cli/check/grants/needed.rs`; `kafka/tools.rs` writes the commands of Kafka's tools |
 //! | A new SASL login | `kafka/login`; its messages go into `wire/sasl`, its keys into `config/security.rs` |
 //! | The tokens of Amazon MSK and Google | `kafka/login/cloud`; only `environment.rs` has the clouds' addresses, and a build for unit tests has none |
+//! | A key of `client.properties` | `config/client_properties.rs`; `security/store.rs` opens JKS and PKCS12 |
 //! | The writer of each offset, and the end of an earlier mirror | `domain/failback/history.rs`; `coordinator/earlier.rs` reads both state topics |
 //! | An existing topic continues | `verify/alignment.rs` |
 //! | The records that `on_divergence` would remove, and the rights for every later step | `removal` |
@@ -183,6 +184,7 @@
 //! | indicatif | progress of `verify` | own escape sequences |
 //! | kafka-protocol | messages of the calls without records; oracle of our own codec | 1,400 lines of definitions by hand |
 //! | mimalloc | allocator that reserves lazily | the system's: slower here; jemalloc: ten times the build |
+//! | p12-keystore | PKCS12 stores, with old and new ciphers | openssl: C. JKS has its own reader: the crate jks reserves any announced length, and misreads passwords outside of ASCII |
 //! | pkcs8 | private keys that are encrypted | openssl: C, for one kind of file |
 //! | prometheus | metrics, without protobuf | prometheus-client: no process metrics; metrics: a facade with a global |
 //! | rand | jitter | fastrand: the same |

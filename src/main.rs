@@ -54,6 +54,10 @@ fn main() -> ExitCode {
 
 fn run(args: &ConfigArgs) -> Result<u8, u8> {
     let (config, runtime) = prepare(args, None)?;
+    // The first reading had no log yet. This one logs the keys of properties files that have no effect.
+    if args.config.is_file() {
+        Config::load(&args.config).ok();
+    }
     let running = app::run(config, &args.config);
     runtime.block_on(running).map_err(|reason| {
         error!(error = %chain(&reason), "truemirror exits because of an error");

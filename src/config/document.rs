@@ -427,13 +427,26 @@ impl<'d> Section<'d> {
         );
     }
 
+    /// Records `message` for each key that nobody has read yet, in place of the message for an unknown key.
+    pub(super) fn refuse_others(&self, message: &str) {
+        let Some(table) = self.table else { return };
+        for (name, _) in table.iter() {
+            let found: &str = name.get_ref();
+            let is_known = self.known.borrow().contains(&found);
+            if !is_known {
+                self.report(found, name.span().start, message);
+            }
+        }
+        self.known.borrow_mut().push(MUTE);
+    }
+
     /// Records unknown keys. Call this after reading all known keys.
     pub(super) fn finish(self) {
         let known = self.known.borrow();
         let Some(table) = self.table else { return };
         for (name, _) in table.iter() {
             let found: &str = name.get_ref();
-            if known.contains(&found) {
+            if known.contains(&found) || known.contains(&MUTE) {
                 continue;
             }
             let message = match nearest(found, &known) {
@@ -475,7 +488,7 @@ impl<'d> Section<'d> {
     }
 }
 
-/// Marks a section whose type is wrong. No real key is empty.
+/// Marks a section whose type is wrong, or whose other keys are refused. No real key is empty.
 const MUTE: &str = "";
 const SHORTEST: Duration = Duration::from_millis(1);
 const LONGEST: Duration = Duration::from_secs(24 * 86_400);

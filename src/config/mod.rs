@@ -4,10 +4,16 @@
 
 mod acls;
 mod changes;
+mod client_properties;
+mod client_settings;
 mod cloud;
 mod document;
 mod filter;
+mod jaas;
 mod keys;
+mod location;
+mod placeholders;
+mod properties;
 mod security;
 mod takeover;
 mod text;
@@ -27,6 +33,8 @@ pub use self::cloud::{AwsLogin, CloudProvider};
 pub use self::document::{ConfigError, ConfigErrors};
 use self::document::{Document, Section};
 pub use self::filter::{NameFilter, NamePatterns};
+pub(crate) use self::location::Location;
+pub(crate) use self::properties::{Properties, read_limited};
 pub use self::security::{
     ClientTls, Identity, Login, Oauth, OauthClient, Sasl, SecretSource, Security, ServerTls,
     TokenOrigin,
@@ -454,12 +462,23 @@ impl Config {
 }
 
 impl Security {
-    /// Reads the keys of a `[....security]` table from a file without tables, for commands that call a listener.
+    /// Reads the keys of a `[....security]` table from a file without tables, or the properties file of a Kafka client, for commands
+    /// that call a listener.
     ///
     /// # Errors
     /// All faults of the file.
     pub fn load(path: &Path) -> Result<Self, ConfigErrors> {
-        read_file(path).and_then(|(file, text)| Self::parse(&file, &text))
+        let (file, bytes) = read_bytes(path)?;
+        match Properties::parse(&bytes) {
+            Ok(all) if client_properties::is_of_kafka(&all) => {
+                client_properties::read(path, &all, "")
+            }
+            Err(why) if file.ends_with(".properties") => Err(unreadable(&file, &why)),
+            _ => {
+                let text = decode(&bytes).map_err(|why| unreadable(&file, &why))?;
+                Self::parse(&file, &text)
+            }
+        }
     }
 
     /// Reads the same keys from `text`; `file` is its name in messages.
@@ -490,20 +509,27 @@ fn parse<T>(
 
 /// The file's name in messages, and its text.
 fn read_file(path: &Path) -> Result<(String, String), ConfigErrors> {
+    let (file, bytes) = read_bytes(path)?;
+    let text = decode(&bytes).map_err(|why| unreadable(&file, &why))?;
+    Ok((file, text.into_owned()))
+}
+
+fn unreadable(file: &str, why: &dyn fmt::Display) -> ConfigErrors {
+    ConfigErrors::whole_file(file, format!("cannot be read: {why}"))
+}
+
+fn read_bytes(path: &Path) -> Result<(String, Vec<u8>), ConfigErrors> {
     // A limit, because a wrong path such as /dev/zero has no end.
     const LARGEST: u64 = 1 << 20;
     let file = path.display().to_string();
     let mut bytes = Vec::new();
     let read = File::open(path).and_then(|opened| opened.take(LARGEST + 1).read_to_end(&mut bytes));
-    let unreadable =
-        |why: &dyn fmt::Display| ConfigErrors::whole_file(&file, format!("cannot be read: {why}"));
-    let length = read.map_err(|error| unreadable(&error))?;
+    let length = read.map_err(|error| unreadable(&file, &error))?;
     if u64::try_from(length).is_ok_and(|length| length > LARGEST) {
         let message = "the file is larger than 1 MiB, so it is not a configuration";
         return Err(ConfigErrors::whole_file(&file, message.to_owned()));
     }
-    let text = decode(&bytes).map_err(|why| unreadable(&why))?;
-    Ok((file, text.into_owned()))
+    Ok((file, bytes))
 }
 
 renamed!(HostPort = Address);

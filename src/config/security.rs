@@ -1,11 +1,14 @@
 //! TLS and logins, in both directions: `[destination.security]`, `[mirror.source.security]`, `[peers.security]`, `[listener.tls]`,
-//! `[listener.sasl]`, `[http.tls]`. Must not read the files that these tables name, nor hold secrets.
+//! `[listener.sasl]`, `[http.tls]`. Must not hold secrets, nor read a file that these tables name, except `properties_file`.
 
 use std::fmt;
 use std::path::{Path, PathBuf};
 
+use super::client_properties;
 use super::cloud::{CloudProvider, read_provider};
 use super::document::Section;
+use super::location::Location;
+use super::properties::Properties;
 
 /// TLS and login of connections to one cluster or to other processes: Kafka's `security.protocol` and its settings.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -46,7 +49,10 @@ impl Security {
 /// TLS as a client.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ClientTls {
-    /// PEM certificates of trusted authorities. Default: the authorities of the system.
+    /// PEM certificates of trusted authorities, or a trust store. Default: the authorities of the system.
+    ///
+    /// This path, those of [`Identity`] and that of a [`SecretSource`] are opaque if they stand for a store with a password, or for a
+    /// value in a properties file.
     pub ca_file: Option<PathBuf>,
     /// Our certificate, for mutual TLS.
     pub identity: Option<Identity>,
@@ -57,7 +63,7 @@ pub struct ClientTls {
 /// A certificate with its key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Identity {
-    /// PEM: the certificate, followed by its chain.
+    /// PEM: the certificate, followed by its chain. Or a key store, which also has the key.
     pub cert_file: PathBuf,
     /// PEM: its key, PKCS #8 (also encrypted), PKCS #1 or SEC1.
     pub key_file: PathBuf,
@@ -82,14 +88,18 @@ impl SecretSource {
             Self::Env(_) => None,
         }
     }
+
+    pub(crate) fn location(&self) -> Location {
+        match self {
+            Self::File(path) => Location::of(path),
+            Self::Env(name) => Location::Env(name.clone()),
+        }
+    }
 }
 
 impl fmt::Display for SecretSource {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::File(path) => write!(f, "{}", path.display()),
-            Self::Env(name) => write!(f, "the environment variable {name}"),
-        }
+        write!(f, "{}", self.location())
     }
 }
 
@@ -122,6 +132,15 @@ pub struct Oauth {
     pub token: TokenOrigin,
     /// SASL extensions (RFC 7628, 3.1): additional names and values for the broker.
     pub extensions: Vec<(String, String)>,
+}
+
+impl Oauth {
+    /// Other characters in a name or value could end the SASL message.
+    pub(super) fn is_extension(name: &str, value: &str) -> bool {
+        let is_name = !name.is_empty() && name.bytes().all(|byte| byte.is_ascii_alphabetic());
+        let is_value = !value.is_empty() && value.bytes().all(|byte| matches!(byte, b' '..=b'~'));
+        is_name && name != "auth" && is_value
+    }
 }
 
 /// The origin of tokens.
@@ -163,6 +182,35 @@ pub struct ServerTls {
 
 /// Reads a table of client keys, `[....security]`.
 pub(super) fn read_security(section: &Section<'_>) -> Security {
+    const KEY: &str = "properties_file";
+    let file = path(section, KEY);
+    let needs_file = "has no effect without properties_file";
+    let prefix = section.only_if(section.has(KEY), needs_file, || {
+        section.optional_text("properties_prefix")
+    });
+    let Some(file) = file else {
+        return read_keys(section);
+    };
+    section.refuse_others(
+        "properties_file is also set, allowed: all settings in that file, or all in this table",
+    );
+    let alias = prefix.flatten().map(|prefix| prefix.text);
+    let prefix = alias.map(|alias| format!("{}.", alias.trim_end_matches('.')));
+    let faults: Vec<String> = match Properties::read(&file) {
+        Ok(all) => match client_properties::read(&file, &all, &prefix.unwrap_or_default()) {
+            Ok(security) => return security,
+            Err(errors) => errors.faults.iter().map(ToString::to_string).collect(),
+        },
+        Err(error) => vec![error.to_string()],
+    };
+    for fault in faults {
+        section.report_at_value(KEY, &fault);
+    }
+    Security::default()
+}
+
+/// Reads a table that has the settings itself.
+fn read_keys(section: &Section<'_>) -> Security {
     const PROTOCOLS: [(&str, (bool, bool)); 4] = [
         ("\"PLAINTEXT\"", (false, false)),
         ("\"SSL\"", (true, false)),
@@ -176,8 +224,8 @@ pub(super) fn read_security(section: &Section<'_>) -> Security {
         )
     };
     let tls = section.only_if(tls, &needs("\"SSL\" or \"SASL_SSL\""), || ClientTls {
-        ca_file: path(section, "ca_file"),
-        identity: read_identity(section),
+        ca_file: read_trust(section),
+        identity: read_client_identity(section),
         verify_hostname: section.flag("verify_hostname", true),
     });
     let needs_sasl = needs("\"SASL_PLAINTEXT\" or \"SASL_SSL\"");
@@ -292,17 +340,13 @@ fn read_fetched_token(section: &Section<'_>) -> Option<TokenOrigin> {
     file.map(TokenOrigin::File).or(command).or(cloud)
 }
 
-/// Reads `name=value` pairs. Other characters in a name or value could end the SASL message.
+/// Reads `name=value` pairs.
 fn read_extensions(section: &Section<'_>) -> Vec<(String, String)> {
     const KEY: &str = "oauth_extensions";
     let mut extensions = Vec::new();
     for one in section.texts(KEY, &[]) {
-        let found = one.text.split_once('=').filter(|(name, value)| {
-            let is_name = !name.is_empty() && name.bytes().all(|byte| byte.is_ascii_alphabetic());
-            let is_value =
-                !value.is_empty() && value.bytes().all(|byte| matches!(byte, b' '..=b'~'));
-            is_name && *name != "auth" && is_value
-        });
+        let found = one.text.split_once('=');
+        let found = found.filter(|(name, value)| Oauth::is_extension(name, value));
         match found {
             Some((name, value)) => extensions.push((name.to_owned(), value.to_owned())),
             None => {
@@ -334,6 +378,54 @@ pub(super) fn read_server_tls(section: &Section<'_>, client_ca: bool) -> Option<
         identity: identity.filter(|_| there)?,
         client_ca_file,
     })
+}
+
+fn read_trust(section: &Section<'_>) -> Option<PathBuf> {
+    let keys = [
+        "truststore_file",
+        "truststore_password_file",
+        "truststore_password_env",
+    ];
+    read_store(section, keys, &["ca_file"]).or_else(|| path(section, "ca_file"))
+}
+
+fn read_client_identity(section: &Section<'_>) -> Option<Identity> {
+    let keys = [
+        "keystore_file",
+        "keystore_password_file",
+        "keystore_password_env",
+    ];
+    let Some(store) = read_store(section, keys, &["cert_file", "key_file"]) else {
+        return read_identity(section);
+    };
+    Some(Identity {
+        cert_file: store.clone(),
+        key_file: store,
+        key_password: secret(section, "key_password_file", "key_password_env"),
+    })
+}
+
+/// Reads a store and the place of its password. The store takes the place of the keys `pem`.
+fn read_store(
+    section: &Section<'_>,
+    keys: [&'static str; 3],
+    pem: &[&'static str],
+) -> Option<PathBuf> {
+    let [key, password_file, password_env] = keys;
+    let file = path(section, key);
+    let needs_store = format!("has no effect without {key}");
+    let password = section.only_if(section.has(key), &needs_store, || {
+        secret(section, password_file, password_env)
+    });
+    let file = file?;
+    let both = format!("{key} is also set, allowed: only one of both keys");
+    for other in pem {
+        if section.optional_text(other).is_some() {
+            section.report_at_value(other, &both);
+        }
+    }
+    let password = password.flatten().map(|source| source.location());
+    Some(Location::store(file, password).into_path())
 }
 
 fn read_identity(section: &Section<'_>) -> Option<Identity> {

@@ -1,24 +1,24 @@
-//! Reads certificates and keys from PEM files, decrypts keys, and reads the name and the expiry date of a certificate. Must not
-//! decide which certificates are trusted.
+//! Reads certificates and keys from PEM files, stores and properties files, decrypts keys, and reads the name and the expiry date of a
+//! certificate. Must not decide which certificates are trusted.
 
-use std::borrow::Cow;
-use std::fs::File;
-use std::io::Read as _;
 use std::path::Path;
 
-use pkcs8::EncryptedPrivateKeyInfo;
+use base64::Engine as _;
+use base64::prelude::BASE64_STANDARD;
+use pkcs8::EncryptedPrivateKeyInfoOwned;
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, PrivatePkcs8KeyDer};
 use x509_parser::prelude::{FromDer as _, X509Certificate};
 use zeroize::Zeroizing;
 
-use super::secret::{Secret, read_file, read_secret};
+use super::secret::{Secret, read_secret_at};
+use super::store::{self, Chain};
 use super::watched::FileError;
-use crate::config::{Identity, decode};
+use crate::config::{Identity, Location, SecretSource, decode, read_limited};
 use crate::domain::error_chain::chain;
 
-/// The largest certificate file that is read. The authorities that a system trusts take about 200 KiB.
-const LARGEST_BUNDLE_BYTES: u64 = 16 << 20;
+/// The largest certificate file or store that is read. The authorities that a system trusts take about 200 KiB.
+const LARGEST_BUNDLE_BYTES: usize = 16 << 20;
 
 /// The name and the expiry date in a certificate.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -45,101 +45,149 @@ impl CertificateFacts {
     }
 }
 
-/// Reads the certificates of a PEM file. A file without a certificate is an error.
+/// Reads the certificates of a PEM file, of a directory of PEM files, or of a trust store. No certificate is an error.
 pub(super) fn read_certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, FileError> {
-    let mut bytes = Vec::new();
-    let read = File::open(path).and_then(|file| {
-        let mut most = file.take(LARGEST_BUNDLE_BYTES + 1);
-        most.read_to_end(&mut bytes)
-    });
-    let length = read.map_err(|error| unreadable(path, &error))?;
-    if u64::try_from(length).is_ok_and(|length| length > LARGEST_BUNDLE_BYTES) {
-        return Err(content(path, "is larger than 16 MiB"));
+    let location = Location::of(path);
+    if path.is_dir() {
+        let found = rustls_native_certs::load_certs_from_paths(None, Some(path)).certs;
+        let found = Some(found).filter(|found| !found.is_empty());
+        return found.ok_or_else(|| content(&location, "is a directory without certificates"));
     }
-    let found: Result<Vec<_>, _> =
-        CertificateDer::pem_slice_iter(&unmarked(path, &bytes)?).collect();
+    let bytes = read_content(&location)?;
+    if !store::is_store(&bytes) {
+        return pem_certificates(&location, &bytes);
+    }
+    let password = read_password(&location, location.password())?;
+    store::trusted(&bytes, password.as_ref().map(Secret::expose))
+        .map_err(|cause| content(&location, cause))
+}
+
+/// Reads our certificate with its issuers, and its key.
+pub(super) fn read_chain(identity: &Identity) -> Result<Chain, FileError> {
+    let location = Location::of(&identity.cert_file);
+    let bytes = read_content(&location)?;
+    if !store::is_store(&bytes) {
+        return Ok((pem_certificates(&location, &bytes)?, read_key(identity)?));
+    }
+    let password = read_password(&location, location.password())?;
+    let key_password = read_key_password(&location, identity)?;
+    let password = password.as_ref().map(Secret::expose);
+    store::identity(&bytes, password, key_password.as_ref().map(Secret::expose))
+        .map_err(|cause| content(&location, cause))
+}
+
+fn pem_certificates(
+    location: &Location,
+    bytes: &[u8],
+) -> Result<Vec<CertificateDer<'static>>, FileError> {
+    let found: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(bytes).collect();
     match found {
         Ok(found) if !found.is_empty() => Ok(found),
-        Ok(_) => Err(content(path, "has no certificate in PEM form")),
-        Err(_) => Err(content(path, "is not a complete PEM file")),
+        Ok(_) => Err(content(
+            location,
+            "has no certificate in PEM form, and is no JKS or PKCS12 store",
+        )),
+        Err(_) => Err(content(location, "is not a complete PEM file")),
     }
 }
 
-/// Reads the private key of an identity, and decrypts it if it is encrypted.
-pub(super) fn read_key(identity: &Identity) -> Result<PrivateKeyDer<'static>, FileError> {
-    let path = &identity.key_file;
-    let bytes = read_pem(path)?;
-    let text = std::str::from_utf8(&bytes).map_err(|_| content(path, "is no PEM file"))?;
-    if text.contains("BEGIN ENCRYPTED PRIVATE KEY") {
-        let Some(source) = &identity.key_password else {
+/// Reads the private key of an identity from PEM, and decrypts it if it is encrypted.
+fn read_key(identity: &Identity) -> Result<PrivateKeyDer<'static>, FileError> {
+    let location = Location::of(&identity.key_file);
+    let bytes = read_content(&location)?;
+    let text = std::str::from_utf8(&bytes).map_err(|_| content(&location, "is no PEM file"))?;
+    if let Some((_, body)) = pem_blocks(text).find(|(label, _)| *label == "ENCRYPTED PRIVATE KEY") {
+        let Some(password) = read_key_password(&location, identity)? else {
             return Err(content(
-                path,
-                "is encrypted, and no key_password_file is set",
+                &location,
+                "is encrypted, and no key_password_file is set (in a properties file: ssl.key.password)",
             ));
         };
-        let password = read_secret(source).map_err(|error| {
-            let (path, error) = (path.display(), chain(&error));
-            FileError::of(format!(
-                "the password of the key in {path} is missing: {error}"
-            ))
-        })?;
-        return decrypt(path, text, &password);
+        return decrypt(&body, &password).map_err(|cause| content(&location, cause));
     }
-    if text.contains("Proc-Type: 4,ENCRYPTED") {
+    if text.contains("Proc-Type:") {
         return Err(content(
-            path,
+            &location,
             "is encrypted in OpenSSL's old form: convert it with openssl pkcs8 -topk8",
         ));
     }
     PrivateKeyDer::from_pem_slice(&bytes)
-        .map_err(|_| content(path, "has no private key in PEM form"))
+        .map_err(|_| content(&location, "has no private key in PEM form"))
 }
 
-fn decrypt(
-    path: &Path,
-    text: &str,
-    password: &Secret,
-) -> Result<PrivateKeyDer<'static>, FileError> {
-    let (_, document) =
-        pkcs8::Document::from_pem(text).map_err(|_| content(path, "has no valid encrypted key"))?;
-    let info = EncryptedPrivateKeyInfo::try_from(document.as_bytes()).map_err(|_| {
-        content(
-            path,
-            "has an encryption that truemirror does not support: convert it with openssl pkcs8 -topk8 -v2 aes-256-cbc",
-        )
-    })?;
+fn decrypt(base64: &str, password: &Secret) -> Result<PrivateKeyDer<'static>, &'static str> {
+    const UNSUPPORTED: &str = "has an encryption that truemirror does not support: convert it with openssl pkcs8 -topk8 -v2 aes-256-cbc";
+    let der = BASE64_STANDARD
+        .decode(base64)
+        .map_err(|_| "has no valid encrypted key")?;
+    let info = EncryptedPrivateKeyInfoOwned::try_from(der.as_slice()).map_err(|_| UNSUPPORTED)?;
     let key = info
         .decrypt(password.expose().as_bytes())
-        .map_err(|_| content(path, "cannot be decrypted: the password is wrong"))?;
+        .map_err(|_| "cannot be decrypted: the password is wrong")?;
     Ok(PrivatePkcs8KeyDer::from(key.as_bytes().to_vec()).into())
 }
 
-fn read_pem(path: &Path) -> Result<Zeroizing<Vec<u8>>, FileError> {
-    let bytes = read_file(path).map_err(|error| unreadable(path, &error))?;
-    match unmarked(path, &bytes)? {
-        Cow::Owned(text) => Ok(text.into()),
-        Cow::Borrowed(_) => Ok(bytes),
-    }
+fn read_key_password(of: &Location, identity: &Identity) -> Result<Option<Secret>, FileError> {
+    let place = identity.key_password.as_ref().map(SecretSource::location);
+    read_password(of, place.as_ref())
 }
 
-/// Removes the byte-order mark of a PEM file and converts the text to UTF-8. Without a mark the bytes stay as they are, because
-/// comments in a PEM file may have any encoding.
-fn unmarked<'b>(path: &Path, bytes: &'b [u8]) -> Result<Cow<'b, [u8]>, FileError> {
-    match bytes.first() {
-        Some(0xef | 0xfe | 0xff) => {
-            let text = decode(bytes).map_err(|_| content(path, "is no PEM file"))?;
-            Ok(Cow::Owned(text.into_owned().into_bytes()))
+fn read_password(of: &Location, place: Option<&Location>) -> Result<Option<Secret>, FileError> {
+    place.map(read_secret_at).transpose().map_err(|error| {
+        let error = chain(&error);
+        FileError::of(format!("the password for {of} is missing: {error}"))
+    })
+}
+
+/// Reads a store as it is, or PEM in UTF-8 with its line breaks.
+fn read_content(location: &Location) -> Result<Zeroizing<Vec<u8>>, FileError> {
+    let (Location::File(file) | Location::Store { file, .. }) = location else {
+        let text = read_secret_at(location).map_err(|error| FileError::new(&error))?;
+        return Ok(with_line_breaks(text.expose()));
+    };
+    let bytes = read_limited(file, LARGEST_BUNDLE_BYTES)
+        .map_err(|error| content(location, &format!("cannot be read: {error}")))?;
+    // Without a byte-order mark the bytes stay as they are, because comments in a PEM file may have any encoding.
+    if store::is_store(&bytes) || !matches!(bytes.first(), Some(0xef | 0xfe | 0xff)) {
+        return Ok(bytes);
+    }
+    let text = decode(&bytes).map_err(|_| content(location, "is no PEM file"))?;
+    Ok(Zeroizing::new(text.into_owned().into_bytes()))
+}
+
+/// The label and the body of each PEM block, the body without white space.
+fn pem_blocks(text: &str) -> impl Iterator<Item = (&str, Zeroizing<String>)> {
+    text.split("-----BEGIN ").skip(1).filter_map(|block| {
+        let (label, rest) = block.split_once("-----")?;
+        let (spaced, _) = rest.split_once("-----END ")?;
+        let mut body = Zeroizing::new(String::with_capacity(spaced.len()));
+        body.extend(spaced.split_whitespace());
+        Some((label, body))
+    })
+}
+
+/// Continued lines of a properties file put PEM on one line.
+fn with_line_breaks(text: &str) -> Zeroizing<Vec<u8>> {
+    let mut pem = Zeroizing::new(Vec::with_capacity(text.len().saturating_mul(2)));
+    for (label, body) in pem_blocks(text) {
+        let body = body.as_str();
+        for part in [
+            "-----BEGIN ",
+            label,
+            "-----\n",
+            body,
+            "\n-----END ",
+            label,
+            "-----\n",
+        ] {
+            pem.extend_from_slice(part.as_bytes());
         }
-        _ => Ok(Cow::Borrowed(bytes)),
     }
+    pem
 }
 
-fn content(path: &Path, what: &str) -> FileError {
-    FileError::of(format!("{} {what}", path.display()))
-}
-
-fn unreadable(path: &Path, error: &std::io::Error) -> FileError {
-    content(path, &format!("cannot be read: {}", chain(error)))
+fn content(location: &Location, what: &str) -> FileError {
+    FileError::of(format!("{location} {what}"))
 }
 
 #[cfg(test)]
@@ -147,7 +195,7 @@ mod tests {
     use std::path::PathBuf;
 
     use super::*;
-    use crate::config::SecretSource;
+    use crate::config::Security;
 
     /// A key of `tests/data/keys`, all made by openssl of the one in `plain.pem`; the password is `secret`.
     fn key_file(name: &str) -> PathBuf {
@@ -185,6 +233,28 @@ mod tests {
     }
 
     #[test]
+    fn a_pem_key_store_is_read_as_a_file_and_inside_a_properties_file() {
+        let store = key_file("../stores/key.pem");
+        let pem = std::fs::read_to_string(&store).unwrap();
+        let inside =
+            |pem: String| format!("ssl.keystore.key={pem}\nssl.keystore.certificate.chain={pem}");
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("client.properties");
+        for keys in [
+            format!("ssl.keystore.location={}", store.display()),
+            inside(pem.replace('\n', " \\\r\n  ")),
+            inside(pem.replace('\n', "\\n")),
+            inside(pem.replace('\n', "")),
+        ] {
+            let text = format!("security.protocol=SSL\nssl.key.password=secret\n{keys}");
+            std::fs::write(&path, text).unwrap();
+            let tls = Security::load(&path).unwrap().tls.unwrap();
+            let (certificates, _) = read_chain(&tls.identity.unwrap()).unwrap();
+            assert_eq!(certificates, read_certificates(&store).unwrap());
+        }
+    }
+
+    #[test]
     fn all_certificates_of_a_large_file_are_read() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("ca.pem");
@@ -196,6 +266,7 @@ mod tests {
         let count = (300 << 10) / certificate.pem().len();
         std::fs::write(&path, certificate.pem().repeat(count)).unwrap();
         assert_eq!(read_certificates(&path).unwrap().len(), count);
+        assert_eq!(read_certificates(dir.path()).unwrap().len(), 1);
         let endless = read_certificates(Path::new("/dev/zero")).unwrap_err();
         assert!(endless.to_string().contains("larger than 16 MiB"));
     }

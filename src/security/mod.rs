@@ -3,7 +3,9 @@
 
 mod certificate;
 mod connection_limit;
+mod jks;
 mod secret;
+mod store;
 mod subject;
 mod tls;
 mod trusted;

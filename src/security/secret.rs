@@ -1,4 +1,4 @@
-//! Reads passwords, keys and tokens from files and environment variables. A secret is wiped from memory when it is dropped, and
+//! Reads passwords, keys and tokens from files, properties files and environment variables. A secret is wiped from memory when it is dropped, and
 //! never printed. Must not store secrets.
 
 use std::fmt;
@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 
 use zeroize::Zeroizing;
 
-use crate::config::{SecretSource, decode};
+use crate::config::{Location, SecretSource, decode};
 
 /// The longest secret that is read. The limit ends the reading of an endless file, such as /dev/zero, that is configured by
 /// mistake.
@@ -70,12 +70,23 @@ pub enum SecretError {
 /// # Errors
 /// See [`SecretError`].
 pub fn read_secret(source: &SecretSource) -> Result<Secret, SecretError> {
-    match source {
-        SecretSource::Env(name) => match std::env::var(name) {
+    read_secret_at(&source.location())
+}
+
+pub(super) fn read_secret_at(location: &Location) -> Result<Secret, SecretError> {
+    match location {
+        Location::Property(property) => {
+            let unreadable = |cause: String| SecretError::File {
+                path: property.file.clone(),
+                source: io::Error::other(cause),
+            };
+            property.read().map(Secret).map_err(unreadable)
+        }
+        Location::Env(name) => match std::env::var(name) {
             Ok(text) if !text.is_empty() => Ok(text.into()),
             _ => Err(SecretError::Env { name: name.clone() }),
         },
-        SecretSource::File(path) => {
+        Location::File(path) | Location::Store { file: path, .. } => {
             let bytes = read_file(path).map_err(|source| SecretError::File {
                 path: path.clone(),
                 source,

@@ -15,11 +15,12 @@ use rustls::{
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio_rustls::{TlsAcceptor, TlsConnector, client, server};
 
-use super::certificate::{CertificateFacts, read_certificates, read_key};
+use super::certificate::{CertificateFacts, read_certificates, read_chain};
+use super::store::Chain;
 use super::subject::subject;
 use super::trusted::Trusted;
 use super::watched::{FileError, Watched};
-use crate::config::{ClientTls, Identity, SecretSource, ServerTls};
+use crate::config::{ClientTls, Identity, Location, SecretSource, ServerTls};
 
 /// A callback that receives the name and the expiry date of our own certificate, each time it is read.
 pub type CertificateCallback = Arc<dyn Fn(&CertificateFacts) + Send + Sync>;
@@ -105,7 +106,7 @@ fn certificate_message(verdict: &Verdict) -> String {
             "is not valid yet: look at the clocks of both machines".to_owned()
         }
         Verdict::UnknownIssuer => {
-            "is from an authority that is not trusted here: ca_file must hold the certificate of the authority that issued it"
+            "is from an authority that is not trusted here: ca_file or the trust store must hold the certificate of the authority that issued it"
                 .to_owned()
         }
         Verdict::NotValidForName => "is for another host".to_owned(),
@@ -162,7 +163,8 @@ pub struct TlsClient {
 impl TlsClient {
     /// `whose` names the connections in the log. Reads no file before the first connection.
     pub fn new(whose: &str, tls: &ClientTls, on_read: CertificateCallback) -> Self {
-        let mut files: Vec<PathBuf> = tls.ca_file.iter().cloned().collect();
+        let trusted = tls.ca_file.as_deref().map(Location::of);
+        let mut files: Vec<PathBuf> = trusted.iter().flat_map(Location::files).collect();
         files.extend(tls.identity.iter().flat_map(identity_files));
         let shows_certificate = tls.identity.is_some();
         let tls = tls.clone();
@@ -259,11 +261,12 @@ impl TlsServer {
 }
 
 fn identity_files(identity: &Identity) -> Vec<PathBuf> {
-    let password = identity.key_password.as_ref().and_then(SecretSource::file);
-    [&*identity.cert_file, &*identity.key_file]
+    let password = identity.key_password.as_ref().map(SecretSource::location);
+    [&identity.cert_file, &identity.key_file]
         .into_iter()
+        .map(|path| Location::of(path))
         .chain(password)
-        .map(Path::to_owned)
+        .flat_map(|location| location.files())
         .collect()
 }
 
@@ -324,14 +327,8 @@ fn server_config(
         .map_err(|error| mismatch(&tls.identity, &error))
 }
 
-type Chain = (
-    Vec<CertificateDer<'static>>,
-    rustls::pki_types::PrivateKeyDer<'static>,
-);
-
 fn read_identity(identity: &Identity, on_read: &CertificateCallback) -> Result<Chain, FileError> {
-    let chain = read_certificates(&identity.cert_file)?;
-    let key = read_key(identity)?;
+    let (chain, key) = read_chain(identity)?;
     if let Some(facts) = chain.first().and_then(CertificateFacts::of) {
         on_read(&facts);
     }
@@ -341,8 +338,8 @@ fn read_identity(identity: &Identity, on_read: &CertificateCallback) -> Result<C
 fn mismatch(identity: &Identity, error: &rustls::Error) -> FileError {
     FileError::of(format!(
         "the certificate in {} and the key in {} do not belong together: {error}",
-        identity.cert_file.display(),
-        identity.key_file.display()
+        Location::of(&identity.cert_file),
+        Location::of(&identity.key_file)
     ))
 }
 
@@ -354,7 +351,7 @@ fn roots_of(path: &Path) -> Result<(RootCertStore, Vec<CertificateDer<'static>>)
         roots.add(certificate.clone()).map_err(|error| {
             FileError::of(format!(
                 "{} has a certificate that cannot be an authority's: {error}",
-                path.display()
+                Location::of(path)
             ))
         })?;
     }
@@ -371,4 +368,44 @@ fn system_roots() -> Result<RootCertStore, FileError> {
         ));
     }
     Ok(roots)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Mutex;
+
+    use super::*;
+    use crate::config::Security;
+
+    #[test]
+    fn a_store_and_its_password_are_read_again_after_a_change() {
+        let stores = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/data/stores");
+        let dir = tempfile::tempdir().unwrap();
+        let (store, file) = (dir.path().join("store"), dir.path().join("properties"));
+        let install = |name: &str, password: &str| {
+            std::fs::copy(stores.join(name), &store).unwrap();
+            let text = format!(
+                "security.protocol=SSL\nssl.truststore.location={}\nssl.keystore.location={}\nssl.keystore.password={password}",
+                stores.join("trust.jks").display(),
+                store.display()
+            );
+            std::fs::write(&file, text).unwrap();
+        };
+        install("key.jks", "hunter2");
+        let tls = Security::load(&file).unwrap().tls.unwrap();
+        let names: Arc<Mutex<Vec<String>>> = Arc::default();
+        let read = Arc::clone(&names);
+        let on_read: CertificateCallback =
+            Arc::new(move |facts| read.lock().unwrap().push(facts.common_name.clone()));
+        let client = TlsClient::new("a cluster", &tls, on_read);
+        let said = client.config.read().unwrap_err().to_string();
+        let cause = "cannot be opened: the password is wrong, or the store is damaged";
+        assert_eq!(said, format!("{} {cause}", store.display()));
+        // The third is broken, so the second stays in use.
+        for name in ["key.jks", "ec-384.p12", "trust.jceks"] {
+            install(name, "secret");
+            client.config.read().unwrap();
+        }
+        assert_eq!(*names.lock().unwrap(), ["mirror", "ec"]);
+    }
 }

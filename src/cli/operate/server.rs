@@ -32,8 +32,8 @@ pub struct ServerArgs {
         default_value = "127.0.0.1:9494"
     )]
     pub server: Address,
-    /// TOML file with TLS and login settings for the listener: the keys of [peers.security], such as protocol, ca_file, username and
-    /// password_file, without a table header
+    /// File with TLS and login settings for the listener: Kafka's client.properties, or TOML with the keys of [peers.security], such as
+    /// protocol, ca_file, username and password_file, without a table header
     #[arg(long, value_name = "FILE", env = "TRUEMIRROR_COMMAND_CONFIG")]
     pub command_config: Option<PathBuf>,
     /// Time limit for an answer

@@ -659,7 +659,12 @@ async fn sidecars_log_in_at_each_other_and_operators_do_what_their_roles_allow()
         std::fs::write(&path, client(user)).unwrap();
         path
     };
-    let (alice, olga) = (file("alice"), file("olga"));
+    let (alice, olga) = (file("alice"), authority.directory().join("olga.properties"));
+    let properties = format!(
+        "security.protocol=SASL_SSL\nssl.ca.location={}\nsasl.mechanism=SCRAM-SHA-512\nsasl.username=olga\nsasl.password={PASSWORD}\n",
+        authority.ca_file().display()
+    );
+    std::fs::write(&olga, properties).unwrap();
     let describe = ["describe", "--mirror", "test"];
     poll_until("both members answer", async || {
         let (code, words) = command(&mut one, &describe, &olga).await;

@@ -3,4 +3,5 @@
 pub(crate) mod acls;
 pub(crate) mod connections;
 mod permissions;
+mod properties_file;
 mod read_only;

@@ -3,5 +3,6 @@
 mod config_file;
 mod grants;
 mod operator;
+mod properties_file;
 mod run;
 mod user;

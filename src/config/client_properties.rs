@@ -1,0 +1,691 @@
+//! Makes TLS and login of a Kafka client's properties file, in the spellings of Java and of librdkafka. Must not hold secrets: it
+//! keeps their places, so that a changed secret is read again.
+
+use std::path::{Path, PathBuf};
+
+use tracing::info;
+
+use super::client_settings::{OPTION, Setting, Settings, is_name, is_security_key};
+use super::document::ConfigErrors;
+use super::jaas::Jaas;
+use super::location::Location;
+use super::properties::Properties;
+use super::{
+    ClientTls, Identity, Login, Oauth, OauthClient, Sasl, SecretSource, Security, TokenOrigin,
+};
+
+/// Beginnings of security keys that change nothing for us: they tune Java, or belong to brokers or to Kerberos.
+const WITHOUT_EFFECT: &[&str] = &[
+    "enable.sasl.oauthbearer.unsecure.jwt",
+    "jaas:debug",
+    "jaas:serviceName",
+    "jaas:ssl.protocol",
+    "jaas:user_",
+    "sasl.enabled.mechanisms",
+    "sasl.kerberos.",
+    "sasl.login.connect.",
+    "sasl.login.read.",
+    "sasl.login.refresh.",
+    "sasl.login.retry.",
+    "sasl.mechanism.controller.protocol",
+    "sasl.mechanism.inter.broker.protocol",
+    "sasl.oauthbearer.allow.unverified.",
+    "sasl.oauthbearer.clock.skew.seconds",
+    "sasl.oauthbearer.expected.",
+    "sasl.oauthbearer.header.urlencode",
+    "sasl.oauthbearer.jwks.",
+    "sasl.oauthbearer.scope.claim.name",
+    "sasl.oauthbearer.sub.claim.name",
+    "security.inter.broker.protocol",
+    "ssl.ca.certificate.stores",
+    "ssl.client.auth",
+    "ssl.keymanager.algorithm",
+    "ssl.principal.mapping.rules",
+    "ssl.secure.random.implementation",
+    "ssl.trustmanager.algorithm",
+];
+
+/// The classes that get a token by client credentials: Kafka's, and Strimzi's.
+const CLIENT_CREDENTIALS: &[&str] = &[
+    "OAuthBearerLoginCallbackHandler",
+    "JaasClientOauthLoginCallbackHandler",
+    "ClientCredentialsJwtRetriever",
+    "DefaultJwtRetriever",
+];
+
+/// True if the file has a key of a Kafka client. No key of a security table has a dot.
+pub(super) fn is_of_kafka(properties: &Properties) -> bool {
+    let mut keys = properties.iter();
+    keys.any(|(key, _)| is_name(key) && key.contains('.'))
+}
+
+/// TLS and login of `properties`, the content of `file`. `prefix` is empty, or a cluster alias of MirrorMaker 2 with its dot. Logs the
+/// keys that have no effect.
+pub(super) fn read(
+    file: &Path,
+    properties: &Properties,
+    prefix: &str,
+) -> Result<Security, ConfigErrors> {
+    let mut settings = Settings::new(file, properties, prefix);
+    let (tls, sasl) = read_protocol(&mut settings);
+    let security = Security {
+        tls: tls.then(|| read_tls(&mut settings)),
+        sasl: sasl.then(|| read_sasl(&mut settings)).flatten(),
+    };
+    let ignored = refuse_unsupported(&mut settings, &security);
+    if !settings.faults.is_empty() {
+        let faults = settings.faults;
+        return Err(ConfigErrors { faults });
+    }
+    if prefix.is_empty() && !ignored.is_empty() {
+        let keys = listing(&ignored, properties);
+        info!(file = %file.display(), %keys, "truemirror ignores these keys of the properties file");
+    }
+    Ok(security)
+}
+
+/// Refuses the settings that are left and would change this security. Returns the others.
+fn refuse_unsupported(settings: &mut Settings<'_>, security: &Security) -> Vec<String> {
+    const UNSUPPORTED: &str = "would change TLS or the login, but truemirror does not support it; remove it, or use the keys of the \
+                               security table in place of the file";
+    let has_token = matches!(security.sasl, Some(Sasl::OauthBearer(_)));
+    let matters = |name: &str| {
+        let starts = |starts: &[&str]| starts.iter().any(|start| name.starts_with(start));
+        if starts(WITHOUT_EFFECT) {
+            false
+        } else if starts(&["ssl.", "enable.ssl."]) {
+            security.tls.is_some()
+        } else if starts(&["sasl.oauthbearer.", "https."]) {
+            has_token
+        } else if starts(&["sasl.username", "sasl.password"]) {
+            false
+        } else if starts(&["sasl.", "enable.sasl.", OPTION]) {
+            security.sasl.is_some()
+        } else {
+            is_security_key(name)
+        }
+    };
+    let left = settings.left().into_iter();
+    let (refused, ignored): (Vec<_>, Vec<_>) = left.partition(|name| matters(name));
+    for name in refused {
+        if let Some(setting) = settings.take(&[name.as_str()]) {
+            settings.refuse(&setting, UNSUPPORTED);
+        }
+    }
+    ignored
+}
+
+/// The keys for the log. A line that does not look like a setting is only counted, because it can be a part of a secret.
+fn listing(keys: &[String], properties: &Properties) -> String {
+    let (mut shown, mut hidden) = (Vec::new(), 0_usize);
+    for key in keys.iter().filter(|key| !key.starts_with(OPTION)) {
+        let has_value = properties
+            .get(key)
+            .is_some_and(|value| !matches!(value, "" | "="));
+        let is_word = key.bytes().all(|byte| byte.is_ascii_lowercase());
+        if has_value && is_name(key) && (is_word || key.contains('.')) {
+            shown.push(key.clone());
+        } else {
+            hidden = hidden.saturating_add(1);
+        }
+    }
+    shown.extend((hidden > 0).then(|| format!("lines without a setting: {hidden}")));
+    shown.join(", ")
+}
+
+/// Whether there is TLS, and whether there is a login.
+fn read_protocol(settings: &mut Settings<'_>) -> (bool, bool) {
+    const KEY: &str = "security.protocol";
+    let Some(protocol) = settings.take(&[KEY]) else {
+        let left = settings.left();
+        let mut prefixes = left.iter().filter_map(|key| key.strip_suffix(KEY));
+        if let Some(prefix) = prefixes.find(|prefix| is_name(prefix)) {
+            let remedy = format!(
+                "the file has {prefix}{KEY}: to use these keys, set properties_prefix = {prefix:?} in the security table"
+            );
+            settings.report_missing(KEY, &remedy);
+        }
+        return (false, false);
+    };
+    match protocol.text.to_ascii_uppercase().as_str() {
+        "PLAINTEXT" => (false, false),
+        "SSL" => (true, false),
+        "SASL_PLAINTEXT" => (false, true),
+        "SASL_SSL" => (true, true),
+        _ => {
+            settings.refuse_value(&protocol, "PLAINTEXT, SSL, SASL_PLAINTEXT or SASL_SSL");
+            (false, false)
+        }
+    }
+}
+
+/// Takes a setting that must have one of the values `allowed`, in any case.
+fn take_one_of(settings: &mut Settings<'_>, names: &[&str], allowed: &[&str]) -> Option<String> {
+    let found = settings.take(names)?;
+    if !allowed
+        .iter()
+        .any(|one| one.eq_ignore_ascii_case(&found.text))
+    {
+        settings.refuse_value(&found, &allowed.join(" or "));
+    }
+    Some(found.text.to_ascii_lowercase())
+}
+
+fn read_tls(settings: &mut Settings<'_>) -> ClientTls {
+    const HOST_NAMES: &str = "ssl.endpoint.identification.algorithm";
+    let protocols = ["TLS", "SSL", "TLSv1.2", "TLSv1.3"];
+    take_one_of(settings, &["ssl.protocol"], &protocols);
+    if let Some(versions) = settings.take(&["ssl.enabled.protocols"])
+        && !versions.text.split(',').any(|one| one.trim() == "TLSv1.2")
+    {
+        let allowed = "a list with TLSv1.2, because truemirror always offers TLS 1.2 and 1.3";
+        settings.refuse_value(&versions, allowed);
+    }
+    take_one_of(
+        settings,
+        &["enable.ssl.certificate.verification"],
+        &["true"],
+    );
+    // Java switches the check off by an empty value, librdkafka by "none".
+    let verify_hostname = !settings.has(HOST_NAMES)
+        || take_one_of(settings, &[HOST_NAMES], &["https", "none"]).as_deref() == Some("https");
+    ClientTls {
+        ca_file: read_trust(settings, &[""], "ssl.ca"),
+        identity: read_identity(settings),
+        verify_hostname,
+    }
+}
+
+/// The trusted certificates. Java's keys begin with one of `starts`, those of librdkafka with `stem`.
+fn read_trust(settings: &mut Settings<'_>, starts: &[&str], stem: &str) -> Option<PathBuf> {
+    let mut take = |java: &str, librdkafka: Option<&str>| {
+        let names = starts
+            .iter()
+            .map(|start| format!("{start}ssl.truststore.{java}"));
+        let names: Vec<_> = names
+            .chain(librdkafka.map(|end| format!("{stem}.{end}")))
+            .collect();
+        let names: Vec<_> = names.iter().map(String::as_str).collect();
+        settings.take(&names)
+    };
+    // With "probe" librdkafka looks for the authorities of the system.
+    let file = take("location", Some("location")).filter(|file| file.text.as_str() != "probe");
+    let pem = take("certificates", Some("pem"));
+    let (password, kind) = (take("password", None), take("type", None));
+    check_store_type(settings, kind);
+    file_or_pem(settings, file, password, pem)
+}
+
+/// The content of a store says which of these types it has.
+fn check_store_type(settings: &mut Settings<'_>, kind: Option<Setting>) {
+    let known = |kind: &Setting| {
+        matches!(
+            kind.text.to_ascii_uppercase().as_str(),
+            "JKS" | "PKCS12" | "PEM"
+        )
+    };
+    if let Some(kind) = kind.filter(|kind| !known(kind)) {
+        settings.refuse_value(&kind, "JKS, PKCS12 or PEM");
+    }
+}
+
+/// The place of a file with its password, or of PEM inside the properties file.
+fn file_or_pem(
+    settings: &mut Settings<'_>,
+    file: Option<Setting>,
+    password: Option<Setting>,
+    pem: Option<Setting>,
+) -> Option<PathBuf> {
+    let Some(file) = file else {
+        return pem.map(|pem| pem.location().into_path());
+    };
+    if let Some(pem) = &pem {
+        settings.refuse_both(&file, pem);
+    }
+    // Later errors show the path.
+    if file.text.contains("-----BEGIN")
+        || file.text.contains(".password") && file.text.contains('=')
+    {
+        settings.refuse(&file, "has more than the path of a file");
+    }
+    let password = password.map(Setting::location);
+    Some(Location::store(file.text.as_str().into(), password).into_path())
+}
+
+fn read_identity(settings: &mut Settings<'_>) -> Option<Identity> {
+    const CHAIN: &str = "ssl.keystore.certificate.chain";
+    const KEY: &str = "ssl.keystore.key";
+    let kind = settings.take(&["ssl.keystore.type"]);
+    check_store_type(settings, kind);
+    let key_password = settings.take(&["ssl.key.password"]).map(secret);
+    let store_password = settings.take(&["ssl.keystore.password"]);
+    let store = settings.take(&["ssl.keystore.location"]);
+    let cert_file = settings.take(&["ssl.certificate.location"]);
+    let cert_pem = settings.take(&[CHAIN, "ssl.certificate.pem"]);
+    let key_file = settings.take(&["ssl.key.location"]);
+    let key_pem = settings.take(&[KEY, "ssl.key.pem"]);
+    let (cert_file, key_file) = if store.is_some() {
+        let other = cert_file.or(cert_pem).or(key_file).or(key_pem);
+        let store = file_or_pem(settings, store, store_password, other);
+        (store.clone(), store)
+    } else {
+        let cert_file = file_or_pem(settings, cert_file, None, cert_pem);
+        (cert_file, file_or_pem(settings, key_file, None, key_pem))
+    };
+    match (&cert_file, &key_file) {
+        (Some(_), None) => {
+            settings.report_missing(KEY, "a certificate needs it, or ssl.key.location");
+        }
+        (None, Some(_)) => {
+            settings.report_missing(CHAIN, "a key needs it, or ssl.certificate.location");
+        }
+        _ => {}
+    }
+    Some(Identity {
+        cert_file: cert_file?,
+        key_file: key_file?,
+        key_password,
+    })
+}
+
+fn secret(setting: Setting) -> SecretSource {
+    SecretSource::File(setting.location().into_path())
+}
+
+/// The name of a Java class without its package. Products ship Kafka's classes in packages of their own.
+fn class_name(class: &str) -> &str {
+    class.rsplit('.').next().unwrap_or(class)
+}
+
+fn read_sasl(settings: &mut Settings<'_>) -> Option<Sasl> {
+    const ALLOWED: &str = "PLAIN, SCRAM-SHA-256, SCRAM-SHA-512 or OAUTHBEARER";
+    let remedy = format!(
+        "Kafka's default is Kerberos, which truemirror does not support, allowed: {ALLOWED}"
+    );
+    let mechanism = settings.require(&["sasl.mechanism", "sasl.mechanisms"], &remedy)?;
+    match mechanism.text.to_ascii_uppercase().as_str() {
+        "PLAIN" => read_login(settings).map(Sasl::Plain),
+        "SCRAM-SHA-256" => read_login(settings).map(Sasl::ScramSha256),
+        "SCRAM-SHA-512" => read_login(settings).map(Sasl::ScramSha512),
+        "OAUTHBEARER" => read_oauth(settings).map(Sasl::OauthBearer),
+        _ => {
+            settings.refuse_value(&mechanism, ALLOWED);
+            None
+        }
+    }
+}
+
+/// Makes settings of the options in `sasl.jaas.config`. Its login module must be one of `modules`.
+fn read_jaas(settings: &mut Settings<'_>, modules: &[&str]) {
+    let Some(setting) = settings.take(&["sasl.jaas.config"]) else {
+        return;
+    };
+    match Jaas::parse(&setting.text) {
+        Ok(jaas) if modules.contains(&class_name(&jaas.module)) => {
+            settings.add_options(&setting, jaas.options.into_keys());
+        }
+        Ok(jaas) => {
+            let (found, allowed) = (jaas.module, modules.join(" or "));
+            let message = format!("found {found}, allowed with this mechanism: {allowed}");
+            settings.refuse(&setting, &message);
+        }
+        Err(message) => settings.refuse(&setting, message),
+    }
+}
+
+fn read_login(settings: &mut Settings<'_>) -> Option<Login> {
+    read_jaas(settings, &["PlainLoginModule", "ScramLoginModule"]);
+    let mut require = |name: &str| {
+        let remedy = format!("set it, or the option {name} in sasl.jaas.config");
+        let (key, option) = (format!("sasl.{name}"), format!("{OPTION}{name}"));
+        settings.require(&[key.as_str(), option.as_str()], &remedy)
+    };
+    let (username, password) = (require("username"), require("password"));
+    Some(Login {
+        username: username?.text.as_str().to_owned(),
+        password: secret(password?),
+    })
+}
+
+fn read_oauth(settings: &mut Settings<'_>) -> Option<Oauth> {
+    read_jaas(settings, &["OAuthBearerLoginModule"]);
+    let mut is_supported = true;
+    for name in [
+        "sasl.login.callback.handler.class",
+        "sasl.client.callback.handler.class",
+        "sasl.oauthbearer.jwt.retriever.class",
+    ] {
+        if let Some(class) = settings.take(&[name])
+            && !CLIENT_CREDENTIALS.contains(&class_name(&class.text))
+        {
+            let allowed = "Kafka's or Strimzi's class for client credentials; for other tokens use oauth_token_file or \
+                           oauth_token_command in place of the file";
+            settings.refuse_value(&class, allowed);
+            is_supported = false;
+        }
+    }
+    let client = is_supported.then(|| read_oauth_client(settings)).flatten();
+    let extensions = read_extensions(settings);
+    Some(Oauth {
+        token: TokenOrigin::Endpoint(client?),
+        extensions,
+    })
+}
+
+fn read_oauth_client(settings: &mut Settings<'_>) -> Option<OauthClient> {
+    const REMEDY: &str = "OAUTHBEARER needs a token endpoint, a client id and a client secret";
+    const URL: &[&str] = &[
+        "sasl.oauthbearer.token.endpoint.url",
+        "jaas:oauth.token.endpoint.uri",
+    ];
+    const ID: &[&str] = &[
+        "sasl.oauthbearer.client.credentials.client.id",
+        "sasl.oauthbearer.client.id",
+        "jaas:clientId",
+        "jaas:oauth.client.id",
+    ];
+    const SECRET: &[&str] = &[
+        "sasl.oauthbearer.client.credentials.client.secret",
+        "sasl.oauthbearer.client.secret",
+        "jaas:clientSecret",
+        "jaas:oauth.client.secret",
+    ];
+    take_one_of(settings, &["sasl.oauthbearer.method"], &["oidc"]);
+    take_one_of(
+        settings,
+        &["sasl.oauthbearer.grant.type"],
+        &["client_credentials"],
+    );
+    let url = settings.require(URL, REMEDY);
+    if let Some(url) = &url
+        && !url.text.starts_with("http://")
+        && !url.text.starts_with("https://")
+    {
+        let message = "is no http or https URL; for a token in a file use oauth_token_file in place of the properties file";
+        settings.refuse(url, message);
+        return None;
+    }
+    let (id, client_secret) = (
+        settings.require(ID, REMEDY),
+        settings.require(SECRET, REMEDY),
+    );
+    let scope = settings.take(&["sasl.oauthbearer.scope", "jaas:scope", "jaas:oauth.scope"]);
+    let ca_file = read_trust(settings, &[OPTION, "jaas:oauth."], "https.ca");
+    Some(OauthClient {
+        token_url: url?.text.as_str().to_owned(),
+        client_id: id?.text.as_str().to_owned(),
+        client_secret: secret(client_secret?),
+        scope: scope.map(|scope| scope.text.as_str().to_owned()),
+        ca_file,
+    })
+}
+
+/// Java has an option `extension_NAME` for each SASL extension. librdkafka has one list of `NAME=VALUE`.
+fn read_extensions(settings: &mut Settings<'_>) -> Vec<(String, String)> {
+    let mut extensions = Vec::new();
+    for key in settings.left() {
+        let name = key.strip_prefix("jaas:extension_");
+        if name.is_none() && key != "sasl.oauthbearer.extensions" {
+            continue;
+        }
+        let Some(setting) = settings.take(&[key.as_str()]) else {
+            continue;
+        };
+        let text = setting.text.as_str();
+        let pairs: Vec<Option<(&str, &str)>> = match name {
+            Some(name) => vec![Some((name, text))],
+            None => text
+                .split(',')
+                .map(|pair| pair.trim().split_once('='))
+                .collect(),
+        };
+        for pair in pairs {
+            match pair.filter(|(name, value)| Oauth::is_extension(name, value)) {
+                Some((name, value)) => extensions.push((name.to_owned(), value.to_owned())),
+                None => {
+                    let allowed = "extensions with a name of ASCII letters that is not auth, and a value of printable ASCII";
+                    settings.refuse(&setting, &format!("is not valid, allowed: {allowed}"));
+                }
+            }
+        }
+    }
+    extensions
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const SCRAM: &str = "security.protocol=SASL_PLAINTEXT\nsasl.mechanism=SCRAM-SHA-256\n";
+    const OAUTH: &str = "security.protocol=SASL_PLAINTEXT\nsasl.mechanism=OAUTHBEARER\n";
+    const TLS: &str = "security.protocol=SSL\n";
+
+    /// The security in a few words. A place is a file, `FILE+KEY` for a store with a password, or `<KEY>`.
+    fn summary(text: &str, prefix: &str) -> Result<String, String> {
+        fn place(location: &Location) -> String {
+            match location {
+                Location::Property(one) => format!("<{}>", one.option.as_ref().unwrap_or(&one.key)),
+                Location::Store { password, .. } => format!("{location}+{}", place(password)),
+                _ => location.to_string(),
+            }
+        }
+        let of_path = |path: &PathBuf| place(&Location::of(path));
+        let of_secret = |source: &SecretSource| place(&source.location());
+        let properties = Properties::parse(text.as_bytes()).unwrap();
+        let security = read(Path::new("f"), &properties, prefix).map_err(|e| e.to_string())?;
+        assert!(!format!("{security:?}").contains("hunter2"));
+        let mut words = vec![security.protocol().to_owned()];
+        if let Some(tls) = &security.tls {
+            words.extend(tls.ca_file.iter().map(of_path));
+            if let Some(identity) = &tls.identity {
+                words.extend([&identity.cert_file, &identity.key_file].map(of_path));
+                words.extend(identity.key_password.iter().map(of_secret));
+            }
+            words.extend((!tls.verify_hostname).then(|| "any-host".to_owned()));
+        }
+        let login = |mechanism: &str, login: &Login| {
+            format!(
+                "{mechanism} {} {}",
+                login.username,
+                of_secret(&login.password)
+            )
+        };
+        match &security.sasl {
+            Some(Sasl::Plain(one)) => words.push(login("plain", one)),
+            Some(Sasl::ScramSha256(one)) => words.push(login("256", one)),
+            Some(Sasl::ScramSha512(one)) => words.push(login("512", one)),
+            Some(Sasl::OauthBearer(oauth)) => {
+                if let TokenOrigin::Endpoint(client) = &oauth.token {
+                    words.extend([client.token_url.clone(), client.client_id.clone()]);
+                    words.push(of_secret(&client.client_secret));
+                    words.extend(client.scope.clone());
+                    words.extend(client.ca_file.iter().map(of_path));
+                }
+                let extensions = oauth.extensions.iter();
+                words.extend(extensions.map(|(name, value)| format!("{name}={value}")));
+            }
+            None => {}
+        }
+        Ok(words.join(" "))
+    }
+
+    #[test]
+    fn the_spellings_of_java_and_librdkafka_are_understood() {
+        for (start, text, wanted) in [
+            (
+                "",
+                "acks=all\nssl.cipher.suites=x\nsasl.mechanism=GSSAPI",
+                "PLAINTEXT",
+            ),
+            (
+                TLS,
+                "ssl.truststore.location=t.jks\nssl.truststore.password=hunter2\nssl.keystore.type=pkcs12\n\
+                 ssl.keystore.location=k.p12\nssl.keystore.password=hunter2\nssl.key.password=hunter2\n\
+                 ssl.enabled.protocols=TLSv1.3, TLSv1.2\nssl.client.auth=required\nssl.cipher.suites=",
+                "SSL t.jks+<ssl.truststore.password> k.p12+<ssl.keystore.password> k.p12+<ssl.keystore.password> <ssl.key.password>",
+            ),
+            (
+                TLS,
+                "ssl.truststore.certificates=x\nssl.keystore.key=hunter2\nssl.keystore.certificate.chain=x\n\
+                 ssl.endpoint.identification.algorithm=",
+                "SSL <ssl.truststore.certificates> <ssl.keystore.certificate.chain> <ssl.keystore.key> any-host",
+            ),
+            (
+                "security.protocol=ssl\n",
+                "ssl.ca.location=ca\nssl.certificate.location=c\nssl.key.pem=hunter2\nssl.endpoint.identification.algorithm=none",
+                "SSL ca c <ssl.key.pem> any-host",
+            ),
+            (
+                TLS,
+                "ssl.ca.location=probe\nssl.endpoint.identification.algorithm=HTTPS",
+                "SSL",
+            ),
+            (
+                SCRAM,
+                "sasl.jaas.config=a.ScramLoginModule required \\\n username='u' password=\"hunter2\";\nsasl.kerberos.service.name=k",
+                "SASL_PLAINTEXT 256 u <password>",
+            ),
+            (
+                "security.protocol=sasl_ssl\n",
+                "sasl.mechanisms=PLAIN\nsasl.username=$ConnectionString\nsasl.password=hunter2",
+                "SASL_SSL plain $ConnectionString <sasl.password>",
+            ),
+            (
+                OAUTH,
+                "sasl.oauthbearer.token.endpoint.url=https://idp\nsasl.login.callback.handler.class=a.OAuthBearerLoginCallbackHandler\n\
+                 sasl.jaas.config=a.OAuthBearerLoginModule required clientId=i clientSecret=hunter2 scope=s extension_a=b \
+                 ssl.truststore.location='t' ssl.truststore.password=hunter2;",
+                "SASL_PLAINTEXT https://idp i <clientSecret> s t+<ssl.truststore.password> a=b",
+            ),
+            (
+                OAUTH,
+                "sasl.jaas.config=a.OAuthBearerLoginModule required oauth.client.id=i oauth.client.secret=hunter2 \
+                 oauth.token.endpoint.uri='http://idp';",
+                "SASL_PLAINTEXT http://idp i <oauth.client.secret>",
+            ),
+            (
+                OAUTH,
+                "sasl.oauthbearer.method=oidc\nsasl.oauthbearer.token.endpoint.url=https://idp\nsasl.oauthbearer.client.id=i\n\
+                 sasl.oauthbearer.client.secret=hunter2\nsasl.oauthbearer.extensions=a=b, c=d\nhttps.ca.location=ca",
+                "SASL_PLAINTEXT https://idp i <sasl.oauthbearer.client.secret> ca a=b c=d",
+            ),
+        ] {
+            assert_eq!(
+                summary(&format!("{start}{text}"), "").as_deref(),
+                Ok(wanted)
+            );
+        }
+    }
+
+    #[test]
+    fn a_setting_that_cannot_be_kept_is_one_fault_with_its_key_and_no_secret() {
+        let sasl = "security.protocol=SASL_SSL\n";
+        for (start, text, wanted) in [
+            ("", "security.protocol=TLS", "security.protocol: found TLS"),
+            ("", "security.protcol=SSL", "security.protcol: would change"),
+            ("", "a.security.protocol=SSL", "properties_prefix = \"a.\""),
+            (
+                TLS,
+                "ssl.cipher.suites=x",
+                "ssl.cipher.suites: would change",
+            ),
+            (TLS, "ssl.crl.location=x", "ssl.crl.location: would change"),
+            (TLS, "ssl.enabled.protocols=TLSv1.3", "found TLSv1.3"),
+            (
+                TLS,
+                "enable.ssl.certificate.verification=false",
+                "found false",
+            ),
+            (TLS, "ssl.keystore.type=PKCS11", "found PKCS11"),
+            (TLS, "ssl.key.pem=hunter2", "certificate.chain: is missing"),
+            (
+                TLS,
+                "ssl.ca.location=a\nssl.truststore.location=b",
+                "is also set",
+            ),
+            (
+                TLS,
+                "ssl.keystore.location=a\nssl.keystore.key=hunter2",
+                "is also set",
+            ),
+            (
+                TLS,
+                "ssl.keystore.location=a\\\nssl.key.password=hunter2",
+                "more than the path",
+            ),
+            (
+                sasl,
+                "",
+                "sasl.mechanism: is missing; Kafka's default is Kerberos",
+            ),
+            (
+                sasl,
+                "sasl.mechanism=GSSAPI\nsasl.jaas.config=x",
+                "found GSSAPI",
+            ),
+            (sasl, "sasl.mechanism=AWS_MSK_IAM", "found AWS_MSK_IAM"),
+            (
+                sasl,
+                "sasl.mechanism=PLAIN\\\nsasl.password=hunter2",
+                "another value",
+            ),
+            (SCRAM, "sasl.username=u", "sasl.password: is missing"),
+            (
+                SCRAM,
+                "sasl.jaas.config=ScramLoginModule required p=\"hunter2",
+                "cannot be understood",
+            ),
+            (
+                SCRAM,
+                "sasl.jaas.config=a.Other required p=hunter2;",
+                "found a.Other",
+            ),
+            (
+                SCRAM,
+                "sasl.jaas.config=${env:TRUEMIRROR_NO_SUCH}",
+                "NO_SUCH is not set",
+            ),
+            (
+                SCRAM,
+                "sasl.jaas.config=ScramLoginModule required username=u password=hunter2 tokenauth=true;",
+                "sasl.jaas.config (option tokenauth): would change",
+            ),
+            (OAUTH, "", "sasl.oauthbearer.token.endpoint.url: is missing"),
+            (
+                OAUTH,
+                "sasl.login.callback.handler.class=com.example.Handler",
+                "sasl.login.callback.handler.class: found com.example.Handler",
+            ),
+        ] {
+            let said = summary(&format!("{start}{text}"), "").unwrap_err();
+            assert!(said.starts_with("f: ") && said.contains(wanted), "{said}");
+            assert!(!said.contains('\n') && !said.contains("hunter2"), "{said}");
+        }
+    }
+
+    #[test]
+    fn a_prefix_selects_a_cluster_as_mirrormaker_does() {
+        let text = "clusters=a,b,c,d\nsecurity.protocol=SSL\nssl.truststore.location=all\na->b.enabled=true\n\
+                    a.bootstrap.servers=a:1\nb.ssl.truststore.location=b\nb.consumer.ssl.truststore.location=b\n\
+                    b.producer.ssl.keystore.location=k\nc.security.protocol=PLAINTEXT\nc.ssl.cipher.suites=x\n\
+                    d.producer.ssl.truststore.location=d";
+        assert_eq!(summary(text, "a.").as_deref(), Ok("SSL all"));
+        assert_eq!(summary(text, "b.").as_deref(), Ok("SSL b k k"));
+        assert_eq!(summary(text, "c.").as_deref(), Ok("PLAINTEXT"));
+        let said = summary(text, "d.").unwrap_err();
+        let wanted = "f: d.producer.ssl.truststore.location: differs from ssl.truststore.location";
+        assert!(said.starts_with(wanted), "{said}");
+        let said = summary(text, "e.").unwrap_err();
+        assert!(said.contains("no key begins with \"e.\""), "{said}");
+    }
+
+    #[test]
+    fn stray_lines_are_counted_and_not_shown() {
+        let text =
+            "acks=all\nclient.id=x\nMIGHAgEAMBMG==\nhunter2\n\"hunter.2\";\n-----END KEY-----";
+        let properties = Properties::parse(text.as_bytes()).unwrap();
+        let keys: Vec<_> = properties.iter().map(|(key, _)| key.to_owned()).collect();
+        let wanted = "acks, client.id, lines without a setting: 4";
+        assert_eq!(listing(&keys, &properties), wanted);
+    }
+}

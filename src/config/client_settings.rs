@@ -1,0 +1,211 @@
+//! The settings of one Kafka client in a properties file: selects them, hands out each once, and keeps those that nobody took. Must
+//! not know what a setting means, nor show text that may be a secret.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
+
+use zeroize::Zeroizing;
+
+use super::document::ConfigError;
+use super::location::{Location, Property};
+use super::properties::Properties;
+
+/// In front of the name of a setting that is an option of the login module.
+pub(super) const OPTION: &str = "jaas:";
+
+/// A setting that is not empty.
+pub(super) struct Setting {
+    pub(super) text: Zeroizing<String>,
+    origin: Property,
+}
+
+impl Setting {
+    /// The place where the value can be read again.
+    pub(super) fn location(self) -> Location {
+        Location::Property(self.origin)
+    }
+}
+
+/// The settings that nobody has taken yet, and the faults so far.
+pub(super) struct Settings<'p> {
+    file: &'p Path,
+    properties: &'p Properties,
+    prefix: &'p str,
+    left: BTreeMap<String, Property>,
+    pub(super) faults: Vec<ConfigError>,
+}
+
+/// True for a key that concerns TLS or the login.
+pub(super) fn is_security_key(key: &str) -> bool {
+    const STARTS: [&str; 6] = [
+        "security.",
+        "ssl.",
+        "sasl.",
+        "https.",
+        "enable.ssl.",
+        "enable.sasl.",
+    ];
+    STARTS.iter().any(|start| key.starts_with(start))
+}
+
+/// True if `text` has only characters of keys and class names. Other text can be a secret on a line that lost its backslash.
+pub(super) fn is_name(text: &str) -> bool {
+    let plain = |c: char| c.is_ascii_alphanumeric() || "._-,>".contains(c);
+    text.len() <= 200 && text.chars().all(plain)
+}
+
+impl<'p> Settings<'p> {
+    /// Selects all keys, or with a `prefix` such as `primary.` the security keys that MirrorMaker 2 uses for that cluster.
+    pub(super) fn new(file: &'p Path, properties: &'p Properties, prefix: &'p str) -> Self {
+        let mut settings = Self {
+            file,
+            properties,
+            prefix,
+            left: BTreeMap::new(),
+            faults: Vec::new(),
+        };
+        if prefix.is_empty() {
+            for (key, _) in properties.iter() {
+                settings.select(key, key);
+            }
+        } else {
+            settings.select_cluster();
+        }
+        settings
+    }
+
+    fn select(&mut self, name: &str, key: &str) {
+        let property = Property {
+            file: self.file.to_owned(),
+            key: key.to_owned(),
+            option: None,
+            other_files: Vec::new(),
+        };
+        self.left.insert(name.to_owned(), property);
+    }
+
+    /// Each client of MirrorMaker 2 takes `ALIAS.CLIENT.key`, else `ALIAS.key`, else `key`. truemirror is all three clients at once.
+    fn select_cluster(&mut self) {
+        const CLIENTS: [&str; 3] = ["consumer.", "producer.", "admin."];
+        let (properties, prefix) = (self.properties, self.prefix);
+        if !properties.iter().any(|(key, _)| key.starts_with(prefix)) {
+            let message = format!(
+                "no key begins with {prefix:?}, allowed as properties_prefix: an alias of the key clusters, with a dot"
+            );
+            self.report(String::new(), &message);
+        }
+        let names = properties
+            .iter()
+            .map(|(key, _)| match key.strip_prefix(prefix) {
+                Some(own) => CLIENTS
+                    .iter()
+                    .find_map(|one| own.strip_prefix(one))
+                    .unwrap_or(own),
+                None => key,
+            });
+        let names: BTreeSet<&str> = names.filter(|name| is_security_key(name)).collect();
+        for name in names {
+            let mut keys = CLIENTS.iter().filter_map(|client| {
+                let keys = [
+                    format!("{prefix}{client}{name}"),
+                    format!("{prefix}{name}"),
+                    name.to_owned(),
+                ];
+                keys.into_iter().find(|key| properties.get(key).is_some())
+            });
+            let Some(first) = keys.next() else { continue };
+            if let Some(other) = keys.find(|key| properties.get(key) != properties.get(&first)) {
+                let message = format!(
+                    "differs from {first}, allowed: one value, because truemirror has one login for all requests to a cluster"
+                );
+                self.report(other, &message);
+            }
+            self.select(name, &first);
+        }
+    }
+
+    /// True if the file has the setting, even an empty one, and nobody has taken it.
+    pub(super) fn has(&self, name: &str) -> bool {
+        self.left.contains_key(name)
+    }
+
+    /// Takes a setting that has several spellings. As in Kafka, an empty value is no value.
+    pub(super) fn take(&mut self, names: &[&str]) -> Option<Setting> {
+        let mut found: Option<Setting> = None;
+        for name in names {
+            let Some(mut origin) = self.left.remove(*name) else {
+                continue;
+            };
+            match (origin.value_in(self.properties), &found) {
+                (Err(cause), _) => self.report(origin.name(), &cause),
+                (Ok(text), _) if text.is_empty() => {}
+                (Ok(text), None) => found = Some(Setting { text, origin }),
+                (Ok(text), Some(first)) if text == first.text => {}
+                (Ok(text), Some(first)) => self.refuse_both(first, &Setting { text, origin }),
+            }
+        }
+        found
+    }
+
+    /// Takes a setting that must be there. The first name stands in the fault.
+    pub(super) fn require(&mut self, names: &[&str], remedy: &str) -> Option<Setting> {
+        let found = self.take(names);
+        // An earlier fault can be the cause.
+        if found.is_none() && self.faults.is_empty() {
+            let name = names.first().copied().unwrap_or_default();
+            self.report_missing(name, remedy);
+        }
+        found
+    }
+
+    /// Makes a setting of each option of the login module in `jaas`.
+    pub(super) fn add_options(&mut self, jaas: &Setting, options: impl Iterator<Item = String>) {
+        for option in options {
+            let name = format!("{OPTION}{option}");
+            let property = Property {
+                option: Some(option),
+                ..jaas.origin.clone()
+            };
+            self.left.insert(name, property);
+        }
+    }
+
+    /// The names of the settings that nobody has taken.
+    pub(super) fn left(&self) -> Vec<String> {
+        self.left.keys().cloned().collect()
+    }
+
+    /// Records a fault with the value of a setting that is no secret.
+    pub(super) fn refuse_value(&mut self, setting: &Setting, allowed: &str) {
+        let text = setting.text.as_str();
+        let found = if is_name(text) { text } else { "another value" };
+        self.refuse(setting, &format!("found {found}, allowed: {allowed}"));
+    }
+
+    /// Records that two settings exclude each other.
+    pub(super) fn refuse_both(&mut self, first: &Setting, second: &Setting) {
+        let first = first.origin.name();
+        let message = format!("{first} is also set, allowed: only one of both keys");
+        self.refuse(second, &message);
+    }
+
+    /// Records a fault of a setting.
+    pub(super) fn refuse(&mut self, setting: &Setting, message: &str) {
+        self.report(setting.origin.name(), message);
+    }
+
+    /// Records that the file lacks a setting.
+    pub(super) fn report_missing(&mut self, name: &str, remedy: &str) {
+        let key = format!("{}{name}", self.prefix);
+        self.report(key, &format!("is missing; {remedy}"));
+    }
+
+    fn report(&mut self, key: String, message: &str) {
+        self.faults.push(ConfigError {
+            file: self.file.display().to_string(),
+            place: None,
+            key,
+            message: message.to_owned(),
+        });
+    }
+}

@@ -1,0 +1,134 @@
+//! Reads the value of `sasl.jaas.config`: a login module with its options. Must not know modules, nor put a value into an error.
+
+use std::collections::BTreeMap;
+
+use zeroize::Zeroizing;
+
+const MALFORMED: &str = "cannot be understood, allowed: one login module, such as MODULE required username=\"a\" password=\"b\";";
+
+/// A login module.
+pub(super) struct Jaas {
+    /// Its Java class.
+    pub(super) module: String,
+    pub(super) options: BTreeMap<String, Zeroizing<String>>,
+}
+
+impl Jaas {
+    /// Reads `MODULE FLAG NAME=VALUE ...;`. The semicolon may be missing.
+    pub(super) fn parse(text: &str) -> Result<Self, &'static str> {
+        Self::parse_module(text).ok_or(MALFORMED)
+    }
+
+    fn parse_module(text: &str) -> Option<Self> {
+        let (module, rest) = word(text)?;
+        let (flag, mut rest) = word(rest)?;
+        let flags = ["required", "requisite", "sufficient", "optional"];
+        if !flags.iter().any(|one| one.eq_ignore_ascii_case(flag)) {
+            return None;
+        }
+        let mut options = BTreeMap::new();
+        while let Some((name, behind)) = word(rest) {
+            let (value, behind) = value(skip(skip(behind).strip_prefix('=')?))?;
+            options.insert(name.to_owned(), value);
+            rest = behind;
+        }
+        let rest = skip(rest);
+        let is_end = skip(rest.strip_prefix(';').unwrap_or(rest)).is_empty();
+        is_end.then(|| Self {
+            module: module.to_owned(),
+            options,
+        })
+    }
+}
+
+/// The text behind white space and comments.
+fn skip(mut text: &str) -> &str {
+    loop {
+        text = text.trim_start();
+        let end = match text.get(..2) {
+            Some("//") => "\n",
+            Some("/*") => "*/",
+            _ => return text,
+        };
+        text = text.split_once(end).map_or("", |(_, rest)| rest);
+    }
+}
+
+/// The next name, and the text behind it.
+fn word(text: &str) -> Option<(&str, &str)> {
+    let text = skip(text);
+    let end = text.find(|c: char| !c.is_ascii_alphanumeric() && !"._-$".contains(c));
+    Some(text.split_at(end.unwrap_or(text.len()))).filter(|(word, _)| !word.is_empty())
+}
+
+/// The value at the start of `text`, and the text behind it. Escapes are those of Java's `StreamTokenizer`.
+fn value(text: &str) -> Option<(Zeroizing<String>, &str)> {
+    let mut value = Zeroizing::new(String::with_capacity(text.len()));
+    let mut rest = text.chars();
+    let quote = rest.next()?;
+    if !matches!(quote, '"' | '\'') {
+        let end = text.find(|c: char| c.is_whitespace() || c == ';');
+        let (bare, behind) = text.split_at(end.unwrap_or(text.len()));
+        value.push_str(bare);
+        // The quotes of a word processor would become a part of the password.
+        return (!bare.contains(['"', '\'', '“', '”', '„', '‘', '’'])).then_some((value, behind));
+    }
+    loop {
+        let character = match rest.next()? {
+            found if found == quote => return Some((value, rest.as_str())),
+            '\\' => match rest.next()? {
+                'a' => '\x07',
+                'b' => '\x08',
+                'f' => '\x0c',
+                'n' => '\n',
+                'r' => '\r',
+                't' => '\t',
+                'v' => '\x0b',
+                first @ '0'..='7' => {
+                    let mut code = first.to_digit(8)?;
+                    let more = if first <= '3' { 2 } else { 1 };
+                    for digit in rest.clone().take(more).map_while(|c| c.to_digit(8)) {
+                        code = (code << 3) | digit;
+                        rest.next();
+                    }
+                    char::from_u32(code)?
+                }
+                other => other,
+            },
+            other => other,
+        };
+        value.push(character);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_login_module_is_read_as_kafka_reads_it() {
+        for (text, wanted) in [
+            (r#"a.B required u="x" p="y z;";"#, Some("a.B p>y z; u>x")),
+            ("a.B REQUIRED\n u = 'x\"' p=y-1 ;", Some("a.B p>y-1 u>x\"")),
+            (r#"B optional u="x"p="""#, Some("B p> u>x")),
+            (r#"B required p="\\\"\t\101\q";"#, Some("B p>\\\"\tAq")),
+            (r#"B /* c */ required p="//"; // d"#, Some("B p>//")),
+            ("B required;", Some("B")),
+            (r#"B u="x";"#, None),
+            (r#"B required p="x;"#, None),
+            (r#"B required p="x"y";"#, None),
+            ("B required p=“x”;", None),
+            ("B required p;", None),
+            ("B required; C required;", None),
+            ("", None),
+        ] {
+            let found = Jaas::parse(text).ok().map(|jaas| {
+                let options = jaas.options.iter();
+                let options = options.map(|(name, value)| format!("{name}>{}", value.as_str()));
+                let words: Vec<_> = [jaas.module.clone()].into_iter().chain(options).collect();
+                words.join(" ")
+            });
+            assert_eq!(found.as_deref(), wanted, "{text}");
+        }
+    }
+}

@@ -1,0 +1,123 @@
+//! Resolves the placeholders of Kafka's config providers: `${env:NAME}`, `${file:PATH:KEY}` and `${dir:PATH:NAME}`. Must not put a
+//! resolved value into an error.
+
+use std::path::{Path, PathBuf};
+
+use zeroize::Zeroizing;
+
+use super::properties::{Properties, read_limited};
+use super::text::decode;
+
+/// The largest file behind `${dir:...}`.
+const LARGEST_BYTES: usize = 1 << 20;
+
+/// A value without placeholders.
+#[derive(Default)]
+pub(super) struct Resolved {
+    pub(super) text: Zeroizing<String>,
+    /// The files that the placeholders name.
+    pub(super) files: Vec<PathBuf>,
+}
+
+/// Resolves the placeholders in `value`, once. `properties` can declare providers under other names. As in Kafka, a placeholder of
+/// an unknown provider is plain text: a password may look like one.
+pub(super) fn resolve(value: &str, properties: &Properties) -> Result<Resolved, String> {
+    let mut resolved = Resolved::default();
+    let mut rest = value;
+    while let Some((before, behind)) = rest.split_once("${") {
+        resolved.text.push_str(before);
+        match behind.split_once('}') {
+            Some((inner, after)) if append(inner, properties, &mut resolved)? => rest = after,
+            _ => {
+                resolved.text.push_str("${");
+                rest = behind;
+            }
+        }
+    }
+    resolved.text.push_str(rest);
+    Ok(resolved)
+}
+
+/// Appends the value of `${inner}`. False if that is no placeholder.
+fn append(inner: &str, properties: &Properties, resolved: &mut Resolved) -> Result<bool, String> {
+    let Some((provider, argument)) = inner.split_once(':') else {
+        return Ok(false);
+    };
+    let class = properties.get(&format!("config.providers.{provider}.class"));
+    let class = class.and_then(|class| class.rsplit('.').next());
+    let in_two = |form: &str| {
+        let parts = argument.split_once(':');
+        parts.ok_or_else(|| {
+            format!("has an incomplete placeholder, allowed: ${{{provider}:{form}}}")
+        })
+    };
+    match (class, provider) {
+        (Some("EnvVarConfigProvider"), _) | (None, "env") => {
+            let name = argument.strip_prefix(':').unwrap_or(argument);
+            let value = std::env::var(name).map(Zeroizing::new);
+            let value = value.map_err(|_| format!("the environment variable {name} is not set"))?;
+            resolved.text.push_str(&value);
+        }
+        (Some("FileConfigProvider"), _) | (None, "file") => {
+            let (path, key) = in_two("PATH:KEY")?;
+            let other = Properties::read(Path::new(path)).map_err(|error| error.to_string())?;
+            let value = other.get(key);
+            let value = value.ok_or_else(|| format!("{path} has no key {key}"))?;
+            resolved.text.push_str(value);
+            resolved.files.push(path.into());
+        }
+        (Some("DirectoryConfigProvider"), _) | (None, "dir" | "directory") => {
+            let (directory, name) = in_two("DIRECTORY:FILE")?;
+            let path = Path::new(directory).join(name);
+            let unreadable = |cause: &str| format!("{} cannot be read: {cause}", path.display());
+            let bytes = read_limited(&path, LARGEST_BYTES);
+            let bytes = bytes.map_err(|error| unreadable(&error.to_string()))?;
+            let text = decode(&bytes).map_err(unreadable)?;
+            resolved.text.push_str(text.trim_end_matches(['\r', '\n']));
+            resolved.files.push(path);
+        }
+        (Some(_), _) => {
+            return Err(format!(
+                "needs config.providers.{provider}.class, which truemirror does not support, allowed: Kafka's EnvVarConfigProvider, \
+                 FileConfigProvider or DirectoryConfigProvider"
+            ));
+        }
+        (None, _) => return Ok(false),
+    }
+    Ok(true)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn placeholders_are_resolved_once_or_refused_with_their_cause() {
+        let dir = tempfile::tempdir().unwrap();
+        std::fs::write(dir.path().join("other"), "key = ${env:PATH}\n").unwrap();
+        std::fs::write(dir.path().join("password"), "hunter2\n").unwrap();
+        let declared = "config.providers.secrets.class=org.apache.kafka.common.config.provider.FileConfigProvider\n\
+                        config.providers.vault.class=com.example.VaultProvider";
+        let properties = Properties::parse(declared.as_bytes()).unwrap();
+        let path = std::env::var("PATH").unwrap();
+        for (value, wanted) in [
+            ("${env:PATH}", Ok(path.as_str())),
+            ("a${file:DIR/other:key}b", Ok("a${env:PATH}b")),
+            ("${secrets:DIR/other:key}", Ok("${env:PATH}")),
+            ("${x ${dir:DIR:password}}", Ok("${x hunter2}")),
+            ("${a}${b:c}${", Ok("${a}${b:c}${")),
+            ("${env:TRUEMIRROR_NO_SUCH}", Err("NO_SUCH is not set")),
+            ("${file:DIR/other:absent}", Err("other has no key absent")),
+            ("${file:DIR/absent:key}", Err("absent cannot be read")),
+            ("${file:DIR/other}", Err("allowed: ${file:PATH:KEY}")),
+            ("${vault:a:b}", Err("config.providers.vault.class")),
+        ] {
+            let value = value.replace("DIR", dir.path().to_str().unwrap());
+            let found = resolve(&value, &properties).map(|found| found.text.as_str().to_owned());
+            match (found, wanted) {
+                (Err(found), Err(wanted)) => assert!(found.contains(wanted), "{found}"),
+                (found, wanted) => assert_eq!(found.ok().as_deref(), wanted.ok(), "{value}"),
+            }
+        }
+    }
+}

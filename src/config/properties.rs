@@ -1,0 +1,223 @@
+//! Reads a file in the syntax of Java's properties. Must not know keys, nor put a value into an error.
+
+use std::fmt;
+use std::fs::File;
+use std::io::{self, Read as _};
+use std::path::{Path, PathBuf};
+
+use indexmap::IndexMap;
+use zeroize::Zeroizing;
+
+use super::text::decode;
+
+/// The largest file that is read. A wrong path such as /dev/zero has no end.
+const LARGEST_BYTES: usize = 1 << 20;
+
+/// White space for Java's reader.
+const BLANKS: [char; 3] = [' ', '\t', '\x0c'];
+
+/// The keys and values of a properties file, in the order of the file. Of two equal keys the later value counts.
+#[derive(Clone, Default)]
+pub(crate) struct Properties {
+    entries: IndexMap<String, Zeroizing<String>>,
+}
+
+/// Hides the keys too: a line that lost its backslash makes a key of a secret.
+impl fmt::Debug for Properties {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "Properties({} keys)", self.entries.len())
+    }
+}
+
+/// Why a properties file cannot be read.
+#[derive(Debug, thiserror::Error)]
+#[error("{} cannot be read: {cause}", path.display())]
+pub(crate) struct PropertiesError {
+    path: PathBuf,
+    cause: String,
+}
+
+impl Properties {
+    /// Reads the file at `path`.
+    pub(crate) fn read(path: &Path) -> Result<Self, PropertiesError> {
+        let bytes = read_limited(path, LARGEST_BYTES).map_err(|error| error.to_string());
+        let parsed = bytes.and_then(|bytes| Self::parse(&bytes));
+        parsed.map_err(|cause| PropertiesError {
+            path: path.to_owned(),
+            cause,
+        })
+    }
+
+    /// Reads UTF-8, UTF-16 with a byte-order mark, or else ISO 8859-1.
+    pub(super) fn parse(bytes: &[u8]) -> Result<Self, String> {
+        let text: Zeroizing<String> = Zeroizing::new(match decode(bytes) {
+            Ok(text) => text.into_owned(),
+            Err(cause) if bytes.contains(&0) => return Err(cause.to_owned()),
+            Err(_) => {
+                let unmarked = bytes.strip_prefix(b"\xef\xbb\xbf").unwrap_or(bytes);
+                unmarked.iter().copied().map(char::from).collect()
+            }
+        });
+        let lines = text.split('\n');
+        let lines = lines.flat_map(|line| line.strip_suffix('\r').unwrap_or(line).split('\r'));
+        // Java ends a line at a backslash with a space behind it. Nobody sees that space, so here the line continues.
+        let mut lines = lines.map(|line| line.trim_matches(BLANKS)).zip(1_usize..);
+        let mut entries = IndexMap::new();
+        while let Some((mut part, number)) = lines.next() {
+            if part.is_empty() || part.starts_with(['#', '!']) {
+                continue;
+            }
+            let mut line = Zeroizing::new(String::new());
+            while let Some(start) = continued(part) {
+                line.push_str(start);
+                part = lines.next().map_or("", |(next, _)| next);
+            }
+            line.push_str(part);
+            let (key, value) = split(&line);
+            let (Some(key), Some(value)) = (unescape(key), unescape(value)) else {
+                return Err(format!(
+                    "line {number} has a \\u that is no character; write a backslash as \\\\"
+                ));
+            };
+            entries.insert(key, Zeroizing::new(value));
+        }
+        Ok(Self { entries })
+    }
+
+    /// The value of `key`, trimmed as Kafka trims it. Placeholders are not resolved.
+    pub(crate) fn get(&self, key: &str) -> Option<&str> {
+        self.entries.get(key).map(|value| value.trim_ascii())
+    }
+
+    /// All keys, with their values as [`Self::get`] returns them.
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (&str, &str)> {
+        let entries = self.entries.iter();
+        entries.map(|(key, value)| (key.as_str(), value.trim_ascii()))
+    }
+}
+
+/// Reads a file that may hold secrets. A file above `largest_bytes`, a whole number of MiB, is an error.
+pub(crate) fn read_limited(path: &Path, largest_bytes: usize) -> io::Result<Zeroizing<Vec<u8>>> {
+    let file = File::open(path)?;
+    // Reserves all memory first: a buffer that grows would leave a copy of the secrets behind.
+    let length = usize::try_from(file.metadata()?.len()).unwrap_or(largest_bytes);
+    let capacity = length.min(largest_bytes).saturating_add(1);
+    let mut bytes = Zeroizing::new(Vec::with_capacity(capacity));
+    let most = u64::try_from(largest_bytes.saturating_add(1)).unwrap_or(u64::MAX);
+    if file.take(most).read_to_end(&mut bytes)? > largest_bytes {
+        let message = format!("it is larger than {} MiB", largest_bytes >> 20);
+        return Err(io::Error::other(message));
+    }
+    Ok(bytes)
+}
+
+/// The line without its last backslash, if the next line continues it.
+fn continued(line: &str) -> Option<&str> {
+    let backslashes = line.bytes().rev().take_while(|byte| *byte == b'\\').count();
+    line.strip_suffix('\\')
+        .filter(|_| !backslashes.is_multiple_of(2))
+}
+
+/// Key and value of a line, with their escapes.
+fn split(line: &str) -> (&str, &str) {
+    let mut escaped = false;
+    let end = line.find(|c: char| {
+        let ends = !escaped && (c == '=' || c == ':' || BLANKS.contains(&c));
+        escaped = !escaped && c == '\\';
+        ends
+    });
+    let (key, rest) = line.split_at(end.unwrap_or(line.len()));
+    let rest = rest.trim_start_matches(BLANKS);
+    (key, rest.strip_prefix(['=', ':']).unwrap_or(rest))
+}
+
+/// `None` if a `\u` is no character.
+fn unescape(text: &str) -> Option<String> {
+    let mut units: Zeroizing<Vec<u16>> = Zeroizing::new(Vec::with_capacity(text.len()));
+    let mut rest = text.chars();
+    while let Some(next) = rest.next() {
+        let character = match next {
+            '\\' => match rest.next() {
+                Some('u') => {
+                    let (digits, behind) = rest.as_str().split_at_checked(4)?;
+                    units.push(u16::from_str_radix(digits, 16).ok()?);
+                    rest = behind.chars();
+                    continue;
+                }
+                Some('t') => '\t',
+                Some('n') => '\n',
+                Some('r') => '\r',
+                Some('f') => '\x0c',
+                Some(other) => other,
+                None => break,
+            },
+            other => other,
+        };
+        units.extend_from_slice(character.encode_utf16(&mut [0; 2]));
+    }
+    String::from_utf16(&units).ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn pairs(bytes: &[u8]) -> String {
+        let properties = Properties::parse(bytes).unwrap();
+        let pairs = properties.iter();
+        let pairs: Vec<_> = pairs.map(|(key, value)| format!("{key}>{value}")).collect();
+        pairs.join("|")
+    }
+
+    #[test]
+    fn lines_are_read_as_java_reads_them() {
+        for (text, wanted) in [
+            ("a=1\nb:2\nc 3\nd\n", "a>1|b>2|c>3|d>"),
+            ("  a \t = \t 1  \r\n\r\nb : =2\rc==3", "a>1|b>=2|c>=3"),
+            ("# a=1\\\nb=2\n ! c=3\nd=4 # 5", "b>2|d>4 # 5"),
+            ("a=1 \\\n   2\\\r\n\t#3\nb=4", "a>1 2#3|b>4"),
+            ("a=1\\\n\nb=2\\", "a>1|b>2"),
+            ("a=1\\\\\nb=2\\\\\\\n3", "a>1\\|b>2\\3"),
+            ("a\\ b\\=c\\:d=e\\:\\x\\tf", "a b=c:d>e:x\tf"),
+            ("a=\\u00fc\\uD83D\\ude00\\\\u", "a>ü😀\\u"),
+            ("a=1\nb=2\na=3", "a>3|b>2"),
+            ("A->B.enabled = true", "A->B.enabled>true"),
+            ("", ""),
+        ] {
+            assert_eq!(pairs(text.as_bytes()), wanted, "{text:?}");
+        }
+    }
+
+    #[test]
+    fn files_are_read_as_editors_save_them() {
+        let text = "a=grün \\  \r\n  b\r\n";
+        let utf16 = text.encode_utf16().flat_map(u16::to_le_bytes);
+        for bytes in [
+            text.as_bytes().to_vec(),
+            format!("\u{feff}{text}").into_bytes(),
+            [0xff, 0xfe].into_iter().chain(utf16).collect(),
+            b"a=gr\xfcn b".to_vec(),
+            b"\xef\xbb\xbfa=gr\xfcn b".to_vec(),
+        ] {
+            assert_eq!(pairs(&bytes), "a>grün b", "{bytes:?}");
+        }
+    }
+
+    #[test]
+    fn errors_name_the_cause_and_no_value() {
+        for (bytes, wanted) in [
+            (&b"a=1\nb=C:\\users\\hunter2"[..], "line 2 has a \\u"),
+            (b"a=hunter2\\ud83d", "line 1 has a \\u"),
+            (b"a=hunter2\\u00", "line 1 has a \\u"),
+            (b"a\0=\0", "UTF-16 without a byte-order mark"),
+        ] {
+            let said = Properties::parse(bytes).unwrap_err();
+            assert!(said.contains(wanted) && !said.contains("hunter2"), "{said}");
+        }
+        let endless = Properties::read(Path::new("/dev/zero")).unwrap_err();
+        let wanted = "/dev/zero cannot be read: it is larger than 1 MiB";
+        assert_eq!(endless.to_string(), wanted);
+        let shown = format!("{:?}", Properties::parse(b"hunter2\na=hunter2"));
+        assert!(!shown.contains("hunter2"), "{shown}");
+    }
+}

@@ -1,0 +1,118 @@
+//! Reads Java's key store format JKS, as `sun.security.provider.JavaKeyStore` and `KeyProtector` write it. Must not read files, nor
+//! reserve memory for an announced length.
+
+use ring::digest::{Context, Digest, SHA1_FOR_LEGACY_USE_ONLY, SHA1_OUTPUT_LEN};
+use x509_parser::der_parser::parse_der;
+use zeroize::Zeroizing;
+
+/// The first bytes of a store.
+pub(super) const MAGIC: &[u8] = b"\xfe\xed\xfe\xed";
+
+/// A parsed store. Only its keys are encrypted.
+pub(super) struct Jks<'b> {
+    pub(super) entries: Vec<Entry<'b>>,
+    /// The bytes that the checksum covers.
+    content: &'b [u8],
+    checksum: &'b [u8],
+}
+
+/// A trusted certificate, or a key with its chain.
+pub(super) struct Entry<'b> {
+    /// The encrypted key.
+    pub(super) key: Option<&'b [u8]>,
+    pub(super) certificates: Vec<&'b [u8]>,
+}
+
+struct Reader<'b>(&'b [u8]);
+
+impl<'b> Reader<'b> {
+    fn bytes(&mut self, length: usize) -> Option<&'b [u8]> {
+        let (bytes, rest) = self.0.split_at_checked(length)?;
+        self.0 = rest;
+        Some(bytes)
+    }
+
+    fn number(&mut self) -> Option<u32> {
+        Some(u32::from_be_bytes(*self.bytes(4)?.first_chunk()?))
+    }
+
+    fn text(&mut self) -> Option<&'b [u8]> {
+        let length = u16::from_be_bytes(*self.bytes(2)?.first_chunk()?);
+        self.bytes(length.into())
+    }
+
+    fn data(&mut self) -> Option<&'b [u8]> {
+        let length = usize::try_from(self.number()?).ok()?;
+        self.bytes(length)
+    }
+
+    fn entry(&mut self, version: u32) -> Option<Entry<'b>> {
+        let (kind, _alias, _date) = (self.number()?, self.text()?, self.bytes(8)?);
+        let (key, count) = match kind {
+            1 => (Some(self.data()?), self.number()?),
+            2 => (None, 1),
+            _ => return None,
+        };
+        let mut certificates = Vec::new();
+        for _ in 0..count {
+            if version == 2 {
+                // The type of the certificate: X.509.
+                self.text()?;
+            }
+            certificates.push(self.data()?);
+        }
+        Some(Entry { key, certificates })
+    }
+}
+
+impl<'b> Jks<'b> {
+    /// `None` if the store is damaged.
+    pub(super) fn parse(bytes: &'b [u8]) -> Option<Self> {
+        let mut reader = Reader(bytes.strip_prefix(MAGIC)?);
+        let version = reader.number().filter(|found| matches!(*found, 1 | 2))?;
+        let mut entries = Vec::new();
+        for _ in 0..reader.number()? {
+            entries.push(reader.entry(version)?);
+        }
+        Some(Self {
+            entries,
+            content: bytes.get(..bytes.len().checked_sub(reader.0.len())?)?,
+            checksum: reader.bytes(SHA1_OUTPUT_LEN)?,
+        })
+    }
+
+    /// True if the password is right and no byte has changed.
+    pub(super) fn is_intact(&self, password: &str) -> bool {
+        sha1(password, &[b"Mighty Aphrodite".as_slice(), self.content]).as_ref() == self.checksum
+    }
+}
+
+/// Decrypts the key of an entry to PKCS #8. `None` if the password is wrong.
+pub(super) fn decrypt_key(encrypted: &[u8], password: &str) -> Option<Zeroizing<Vec<u8>>> {
+    let (_, info) = parse_der(encrypted).ok()?;
+    let data = info.as_sequence().ok()?.get(1)?.as_slice().ok()?;
+    let (salt, rest) = data.split_at_checked(SHA1_OUTPUT_LEN)?;
+    let (secret, checksum) = rest.split_last_chunk::<SHA1_OUTPUT_LEN>()?;
+    let mut key = Zeroizing::new(secret.to_vec());
+    let mut mask = sha1(password, &[salt]);
+    for block in key.chunks_mut(SHA1_OUTPUT_LEN) {
+        for (byte, bits) in block.iter_mut().zip(mask.as_ref()) {
+            *byte ^= *bits;
+        }
+        mask = sha1(password, &[mask.as_ref()]);
+    }
+    let is_right = sha1(password, &[key.as_slice()]).as_ref() == checksum.as_slice();
+    is_right.then_some(key)
+}
+
+/// The hash of the password in UTF-16 and of `parts`.
+fn sha1(password: &str, parts: &[&[u8]]) -> Digest {
+    let mut context = Context::new(&SHA1_FOR_LEGACY_USE_ONLY);
+    for unit in password.encode_utf16() {
+        context.update(&unit.to_be_bytes());
+    }
+    for part in parts {
+        context.update(part);
+    }
+    context.finish()
+}

@@ -1,0 +1,279 @@
+//! Takes trusted certificates, or a key with its chain, out of a JKS or PKCS12 store. Must not read files. An error continues a
+//! sentence that begins with the name of the file.
+
+use p12_keystore::error::Error as Pkcs12Error;
+use p12_keystore::{CertificateBag, Pkcs12Archive, PrivateKeyBag};
+use rustls::pki_types::{CertificateDer, PrivateKeyDer, PrivatePkcs8KeyDer, PrivateSec1KeyDer};
+use x509_parser::der_parser::ber::BerObjectContent;
+use x509_parser::der_parser::parse_der;
+use x509_parser::prelude::{FromDer as _, X509Certificate};
+use zeroize::Zeroizing;
+
+use super::jks::{self, Jks};
+
+const JCEKS_MAGIC: &[u8] = b"\xce\xce\xce\xce";
+const WRONG_PASSWORD: &str = "cannot be opened: the password is wrong, or the store is damaged";
+const UNSUPPORTED: &str = "has a format or a cipher that truemirror does not support: convert it with keytool -importkeystore \
+                           -deststoretype PKCS12";
+
+/// A certificate with its issuers, and its key.
+pub(super) type Chain = (Vec<CertificateDer<'static>>, PrivateKeyDer<'static>);
+
+/// True if the bytes begin like a store. The name of a file says little: keytool writes PKCS12 into `truststore.jks`.
+pub(super) fn is_store(bytes: &[u8]) -> bool {
+    // PKCS12 is a sequence that begins with the version 3.
+    let content = match bytes {
+        [0x30, length @ 0x80..=0x84, rest @ ..] => rest.get(usize::from(*length & 7)..),
+        [0x30, _, rest @ ..] => Some(rest),
+        _ => None,
+    };
+    content.is_some_and(|content| content.starts_with(&[2, 1, 3]))
+        || bytes.starts_with(jks::MAGIC)
+        || bytes.starts_with(JCEKS_MAGIC)
+}
+
+/// The certificates that Java trusts: the entries without a key, and the certificate of each key without its issuers.
+pub(super) fn trusted(
+    bytes: &[u8],
+    password: Option<&str>,
+) -> Result<Vec<CertificateDer<'static>>, &'static str> {
+    let found: Vec<_> = if bytes.starts_with(jks::MAGIC) {
+        let entries = open_jks(bytes, password)?.entries;
+        let firsts = entries.iter().filter_map(|one| one.certificates.first());
+        firsts.copied().map(certificate).collect()
+    } else {
+        let Pkcs12Archive { keys, certs, .. } = open_pkcs12(bytes, password)?;
+        // Only keytool marks certificates as trusted. A store without keys has no other purpose.
+        let bags = certs.iter();
+        let bags = bags.filter(|bag| keys.is_empty() || bag.trusted || bag.local_key_id.is_some());
+        bags.map(|bag| certificate(bag.cert.as_der())).collect()
+    };
+    if found.is_empty() {
+        return Err("has no trusted certificate");
+    }
+    Ok(found)
+}
+
+/// The only key of a store. Each of both passwords stands in for the other.
+pub(super) fn identity(
+    bytes: &[u8],
+    password: Option<&str>,
+    key_password: Option<&str>,
+) -> Result<Chain, &'static str> {
+    let (chain, key): (Vec<_>, _) = if bytes.starts_with(jks::MAGIC) {
+        let entries = open_jks(bytes, password)?.entries;
+        let keys = entries.iter();
+        let (key, chain) = only(keys.filter_map(|one| Some((one.key?, &one.certificates))))?;
+        let password = key_password.or(password);
+        let password = password.ok_or("needs a password, and none is set")?;
+        let key = jks::decrypt_key(key, password).ok_or(
+            "has a key that cannot be decrypted: the password of the key is wrong (key_password_file, ssl.key.password)",
+        )?;
+        (chain.iter().copied().map(certificate).collect(), key)
+    } else {
+        let archive = open_pkcs12(bytes, password.or(key_password))?;
+        let key = only(archive.keys.iter())?;
+        let chain = chain_of(key, &archive.certs);
+        (chain, Zeroizing::new(key.key.as_der().to_vec()))
+    };
+    let own = chain.first().ok_or("has a key without a certificate")?;
+    let key = match with_public_key(&key, own) {
+        Some(complete) => PrivateKeyDer::Sec1(PrivateSec1KeyDer::from(complete)),
+        None => PrivateKeyDer::Pkcs8(PrivatePkcs8KeyDer::from(key.to_vec())),
+    };
+    Ok((chain, key))
+}
+
+fn certificate(der: &[u8]) -> CertificateDer<'static> {
+    CertificateDer::from(der.to_vec())
+}
+
+fn only<T>(mut keys: impl Iterator<Item = T>) -> Result<T, &'static str> {
+    match (keys.next(), keys.next()) {
+        (Some(key), None) => Ok(key),
+        (None, _) => Err("has no private key: without a client certificate, name no key store"),
+        _ => Err(
+            "has several private keys: copy one into its own store with keytool -importkeystore -srcalias",
+        ),
+    }
+}
+
+/// Like Java, reads a store without a password, and then does not notice changed bytes.
+fn open_jks<'b>(bytes: &'b [u8], password: Option<&str>) -> Result<Jks<'b>, &'static str> {
+    let store = Jks::parse(bytes).ok_or("is a damaged JKS store")?;
+    if password.is_some_and(|password| !store.is_intact(password)) {
+        return Err(WRONG_PASSWORD);
+    }
+    Ok(store)
+}
+
+fn open_pkcs12(bytes: &[u8], password: Option<&str>) -> Result<Pkcs12Archive, &'static str> {
+    // The second is BER with open lengths.
+    if bytes.starts_with(JCEKS_MAGIC) || bytes.starts_with(&[0x30, 0x80]) {
+        return Err(UNSUPPORTED);
+    }
+    let archive = Pkcs12Archive::from_pkcs12(bytes, password.unwrap_or_default());
+    archive.map_err(|error| match error {
+        Pkcs12Error::MacError(_) | Pkcs12Error::Pkcs5Error(_) | Pkcs12Error::UnpadError => {
+            password.map_or("needs a password, and none is set", |_| WRONG_PASSWORD)
+        }
+        Pkcs12Error::UnsupportedEncryptionScheme
+        | Pkcs12Error::UnsupportedMacAlgorithm
+        | Pkcs12Error::UnsupportedContentType
+        | Pkcs12Error::UnsupportedCertificateType
+        | Pkcs12Error::InvalidParameters => UNSUPPORTED,
+        _ => "is a damaged PKCS12 store",
+    })
+}
+
+/// The certificate of a key, followed by its issuers. PKCS12 keeps certificates in any order.
+fn chain_of(key: &PrivateKeyBag, bags: &[CertificateBag]) -> Vec<CertificateDer<'static>> {
+    let id = key.local_key_id.as_ref().map(|id| id.0.as_slice());
+    let mut next = bags
+        .iter()
+        .find(|bag| bag.local_key_id.as_deref() == id && !bag.trusted);
+    let mut chain = Vec::new();
+    while let Some(bag) = next {
+        let found = certificate(bag.cert.as_der());
+        if chain.contains(&found) {
+            break;
+        }
+        chain.push(found);
+        next = bags
+            .iter()
+            .find(|one| one.cert.subject() == bag.cert.issuer());
+    }
+    chain
+}
+
+/// An EC key in the form SEC1, with the public key of its certificate: Java leaves the public key out, and ring needs it. `None` for
+/// other keys.
+fn with_public_key(pkcs8: &[u8], certificate: &[u8]) -> Option<Vec<u8>> {
+    let (_, outer) = parse_der(pkcs8).ok()?;
+    let (_, inner) = parse_der(outer.as_sequence().ok()?.get(2)?.as_slice().ok()?).ok()?;
+    let BerObjectContent::OctetString(private) = inner.as_sequence().ok()?.get(1)?.content else {
+        return None;
+    };
+    let (_, parsed) = X509Certificate::from_der(certificate).ok()?;
+    let public: &[u8] = &parsed.public_key().subject_public_key.data;
+    let private = Zeroizing::new(element(0x04, &[private])?);
+    let public = element(0x03, &[&[0], public])?;
+    let public = element(0xa1, &[public.as_slice()])?;
+    element(0x30, &[&[2, 1, 1], private.as_slice(), public.as_slice()])
+}
+
+/// An element of DER with at most 255 bytes of content.
+fn element(tag: u8, parts: &[&[u8]]) -> Option<Vec<u8>> {
+    let length = u8::try_from(parts.iter().map(|part| part.len()).sum::<usize>()).ok()?;
+    let mut bytes = Vec::with_capacity(usize::from(length).saturating_add(3));
+    bytes.push(tag);
+    bytes.extend((length >= 0x80).then_some(0x81_u8));
+    bytes.push(length);
+    for part in parts {
+        bytes.extend_from_slice(part);
+    }
+    Some(bytes)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::path::Path;
+
+    use rustls::pki_types::pem::PemObject as _;
+    use rustls::sign::CertifiedKey;
+
+    use super::*;
+
+    const SECRET: Option<&str> = Some("secret");
+
+    /// A store that `tests/data/stores/make` wrote.
+    fn store(name: &str) -> Vec<u8> {
+        let stores = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/data/stores");
+        std::fs::read(stores.join(name)).unwrap()
+    }
+
+    #[test]
+    fn trust_stores_of_keytool_and_openssl_are_read() {
+        let authority = CertificateDer::from_pem_slice(&store("ca.pem")).unwrap();
+        assert!(!is_store(&store("ca.pem")) && !is_store(&authority));
+        for (name, password) in [
+            ("trust.jks", SECRET),
+            ("trust.jks", None),
+            ("trust-keytool.p12", SECRET),
+            ("trust-keytool-old.p12", SECRET),
+            ("trust-openssl.p12", SECRET),
+        ] {
+            assert!(is_store(&store(name)), "{name}");
+            let wanted = Ok(vec![authority.clone()]);
+            assert_eq!(trusted(&store(name), password), wanted, "{name}");
+        }
+        // The issuers of a key are not trusted.
+        for name in ["key.jks", "key-openssl-old.p12"] {
+            assert_eq!(trusted(&store(name), SECRET).unwrap().len(), 1, "{name}");
+        }
+    }
+
+    #[test]
+    fn key_stores_of_keytool_and_openssl_give_a_key_that_fits_its_chain() {
+        let provider = rustls::crypto::ring::default_provider();
+        for (name, password, key_password, length) in [
+            ("key.jks", SECRET, None, 2),
+            ("key.jks", None, SECRET, 2),
+            ("key-two-passwords.jks", Some("sécret€"), Some("another"), 2),
+            ("key-keytool.p12", SECRET, None, 2),
+            ("key-keytool-old.p12", None, SECRET, 2),
+            ("key-openssl.p12", SECRET, SECRET, 2),
+            ("key-openssl-old.p12", SECRET, None, 2),
+            ("key-no-password.p12", None, None, 2),
+            ("ec-256.jks", SECRET, None, 1),
+            ("ec-384.p12", SECRET, None, 1),
+        ] {
+            let found = identity(&store(name), password, key_password);
+            let (chain, key) = found.unwrap_or_else(|cause| panic!("{name} {cause}"));
+            assert_eq!(chain.len(), length, "{name}");
+            let certified = CertifiedKey::from_der(chain, key, &provider);
+            let fits = certified.and_then(|certified| certified.keys_match());
+            assert_eq!(fits, Ok(()), "{name}");
+        }
+    }
+
+    #[test]
+    fn a_store_that_cannot_be_used_is_refused_with_the_cause() {
+        let guess = Some("guess");
+        for (name, password, key_password, wanted) in [
+            ("key.jks", guess, SECRET, "the password is wrong"),
+            ("key.jks", SECRET, guess, "the password of the key is wrong"),
+            ("key.jks", None, None, "needs a password"),
+            ("key-openssl.p12", guess, None, "the password is wrong"),
+            ("key-keytool-old.p12", guess, None, "the password is wrong"),
+            ("key-keytool-old.p12", None, None, "needs a password"),
+            ("key-rc4.p12", SECRET, None, "does not support"),
+            ("trust.jceks", SECRET, None, "does not support"),
+            ("trust.jks", SECRET, None, "has no private key"),
+            ("two-keys.jks", SECRET, None, "several private keys"),
+        ] {
+            let said = identity(&store(name), password, key_password).unwrap_err();
+            assert!(said.contains(wanted), "{name} {said}");
+        }
+    }
+
+    #[test]
+    fn a_damaged_store_is_refused() {
+        let (jks, pkcs12) = (store("ec-256.jks"), store("ec-384.p12"));
+        for whole in [&jks, &pkcs12] {
+            for length in 8..whole.len() {
+                let said = identity(&whole[..length], SECRET, None).unwrap_err();
+                assert!(said.contains("damaged"), "{length} {said}");
+            }
+        }
+        let changed = |whole: &[u8], at: usize| {
+            let mut bytes = whole.to_vec();
+            bytes[at] ^= 0xff;
+            identity(&bytes, SECRET, None).unwrap_err()
+        };
+        for at in jks::MAGIC.len()..jks.len() {
+            assert!(changed(&jks, at).contains("damaged"), "{at}");
+        }
+        assert!(changed(&pkcs12, pkcs12.len() / 2).contains("damaged"));
+    }
+}

@@ -1,0 +1,106 @@
+//! Security tables that name a properties file or a store. Must not need a broker.
+
+use std::path::Path;
+
+use truemirror::config::{Sasl, Security};
+use truemirror::security::read_secret;
+
+const CLIENT: &str = "security.protocol=SASL_SSL\nsasl.mechanism=PLAIN\n\
+                      sasl.jaas.config=org.apache.kafka.common.security.plain.PlainLoginModule required \\\n  \
+                      username=\"mirror\" password=\"grün\";\n";
+
+fn table(file: &Path, more: &str) -> Result<Security, String> {
+    let text = format!("properties_file = {file:?}\n{more}");
+    Security::parse("t", &text).map_err(|faults| faults.to_string())
+}
+
+/// The user and the password, as they are now.
+fn login(security: &Security) -> String {
+    let Some(Sasl::Plain(login)) = &security.sasl else {
+        panic!("{security:?}");
+    };
+    let password = read_secret(&login.password).unwrap();
+    format!("{} {}", login.username, password.expose())
+}
+
+#[test]
+fn a_file_is_the_same_in_a_table_and_as_command_config_however_it_was_saved() {
+    let dir = tempfile::tempdir().unwrap();
+    let file = dir.path().join("client.conf");
+    let utf16 = format!("\u{feff}{CLIENT}");
+    for bytes in [
+        CLIENT.as_bytes().to_vec(),
+        format!("\u{feff}{}", CLIENT.replace('\n', " \r\n")).into_bytes(),
+        CLIENT.replace('\n', "\r").into_bytes(),
+        CLIENT.replacen('=', " : ", 3).into_bytes(),
+        CLIENT.replace('ü', "\\u00fc").into_bytes(),
+        CLIENT.chars().map(|c| u8::try_from(c).unwrap()).collect(),
+        utf16.encode_utf16().flat_map(u16::to_le_bytes).collect(),
+    ] {
+        std::fs::write(&file, &bytes).unwrap();
+        let security = Security::load(&file).unwrap();
+        assert_eq!(security.protocol(), "SASL_SSL");
+        assert_eq!(login(&security), "mirror grün", "{bytes:?}");
+        assert_eq!(table(&file, ""), Ok(security));
+    }
+}
+
+#[test]
+fn a_changed_password_is_read_without_a_reload() {
+    let dir = tempfile::tempdir().unwrap();
+    let (file, secrets) = (dir.path().join("mm2"), dir.path().join("secrets"));
+    let placeholder = format!("${{file:{}:password}}", secrets.display());
+    let client = CLIENT.replace("grün", &placeholder);
+    std::fs::write(&file, client.replace("sasl.", "a.sasl.")).unwrap();
+    std::fs::write(&secrets, "password=first").unwrap();
+    let security = table(&file, "properties_prefix = \"a\"").unwrap();
+    assert_eq!(login(&security), "mirror first");
+    std::fs::write(&secrets, "password=second").unwrap();
+    assert_eq!(login(&security), "mirror second");
+}
+
+#[test]
+fn faults_name_the_table_the_file_and_the_key() {
+    let dir = tempfile::tempdir().unwrap();
+    let file = dir.path().join("client.properties");
+    let start = format!("t:1:19: properties_file: {}", file.display());
+    let said = table(&file, "").unwrap_err();
+    assert!(
+        said.starts_with(&format!("{start} cannot be read")),
+        "{said}"
+    );
+    std::fs::write(&file, format!("{CLIENT}ssl.cipher.suites=x")).unwrap();
+    let said = table(&file, "username = \"x\"").unwrap_err();
+    let lines: Vec<_> = said.lines().collect();
+    assert_eq!(lines.len(), 2, "{said}");
+    assert!(
+        lines[0].starts_with(&format!("{start}: ssl.cipher.suites: ")),
+        "{said}"
+    );
+    assert!(
+        lines[1].contains("username: properties_file is also set"),
+        "{said}"
+    );
+    for (keys, wanted) in [
+        (
+            "properties_prefix = \"a.\"",
+            "has no effect without properties_file",
+        ),
+        (
+            "truststore_password_env = \"P\"",
+            "has no effect without truststore_file",
+        ),
+        (
+            "truststore_file = \"t\"\nca_file = \"c\"",
+            "ca_file: truststore_file is also set",
+        ),
+        (
+            "keystore_file = \"k\"\nkey_file = \"k\"",
+            "key_file: keystore_file is also set",
+        ),
+    ] {
+        let faults = Security::parse("t", &format!("protocol = \"SSL\"\n{keys}")).unwrap_err();
+        assert_eq!(faults.faults.len(), 1, "{faults}");
+        assert!(faults.to_string().contains(wanted), "{faults}");
+    }
+}
