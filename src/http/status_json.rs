@@ -8,6 +8,7 @@ use crate::domain::status::{
     ClusterStatus, GroupStatus, HeldTopic, JobStatus, MemberStatus, MirrorStatus, OpenTransaction,
     PartitionStatus, RecordedMirror, RecordedPartition, Status, TopicError,
 };
+use crate::domain::topics::configs::differs_from_held;
 
 /// The snapshot as indented JSON: people read it with curl.
 pub(super) fn encode(status: &Status) -> Result<Vec<u8>, serde_json::Error> {
@@ -78,6 +79,7 @@ struct HeldTopicJson<'s> {
 struct HeldConfigJson<'s> {
     name: &'s str,
     restored_value: Option<&'s str>,
+    differs: bool,
 }
 
 #[derive(Serialize)]
@@ -229,6 +231,7 @@ fn held_topic(held: &HeldTopic) -> HeldTopicJson<'_> {
             .map(|(name, value)| HeldConfigJson {
                 name,
                 restored_value: value.as_deref(),
+                differs: differs_from_held(name, value.as_deref()),
             })
             .collect(),
         write_denied: held.write_denied,

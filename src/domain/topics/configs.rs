@@ -38,6 +38,17 @@ pub fn acts_otherwise(key: &str, value: &str, default: Option<&str>) -> bool {
     acting.is_some_and(|(_, usual)| default.unwrap_or(usual) != value)
 }
 
+/// True if `stop` changes a held config by setting it to `restored`. The broker's default (`None`) counts as Kafka's default.
+pub(crate) fn differs_from_held(key: &str, restored: Option<&str>) -> bool {
+    let acting = ACTING.iter().find(|(acting, _)| *acting == key);
+    let Some(later) = restored.or_else(|| acting.map(|(_, usual)| *usual)) else {
+        return false;
+    };
+    let values = Values::from([(key.into(), later.into())]);
+    let held = held_configs(&values, &values);
+    held.get(key).is_none_or(|rule| !rule.is_met_by(later))
+}
+
 /// Values set on a topic, by key; `None` if the broker hides the value.
 pub type Own = BTreeMap<Arc<str>, Option<Arc<str>>>;
 
@@ -297,6 +308,29 @@ impl<R> OneByOne<R> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_held_config_differs_only_if_stop_changes_its_value() {
+        for (key, restored, differs) in [
+            ("retention.ms", None, true),
+            ("retention.ms", Some("1000"), true),
+            ("retention.ms", Some("-1"), false),
+            ("retention.bytes", None, false),
+            ("cleanup.policy", None, false),
+            ("cleanup.policy", Some("compact"), true),
+            ("cleanup.policy", Some("delete,compact"), false),
+            ("compression.type", None, false),
+            ("compression.type", Some("zstd"), true),
+            ("max.message.bytes", Some("5000000"), false),
+            ("message.timestamp.type", Some("LogAppendTime"), true),
+            ("message.timestamp.before.max.ms", None, false),
+            ("message.timestamp.after.max.ms", None, true),
+            ("of.a.later.version", Some("1"), true),
+        ] {
+            let found = differs_from_held(key, restored);
+            assert_eq!(found, differs, "{key}={restored:?}");
+        }
+    }
 
     fn own(pairs: &[(&str, &str)]) -> Own {
         let pairs = pairs.iter();
