@@ -17,7 +17,9 @@ const FRAME: &str = include_str!("page/page.html");
 const STYLE: &str = include_str!("page/page.css");
 const SCRIPT: &str = concat!(
     include_str!("page/words.js"),
+    include_str!("page/commands.js"),
     include_str!("page/remedies.js"),
+    include_str!("page/samples.js"),
     include_str!("page/dom.js"),
     include_str!("page/charts.js"),
     include_str!("page/map.js"),

@@ -37,6 +37,23 @@ pub async fn document(url: &str) -> String {
     String::from_utf8(output.stdout).unwrap()
 }
 
+/// The text of the page without its tags. The script and the manual that the page carries are left out.
+pub fn shown(document: &str) -> String {
+    let (_, body) = document.split_once("<body").unwrap();
+    let (body, _) = body.split_once("<script").unwrap();
+    let tag = Regex::new("<[^>]*>").unwrap();
+    tag.replace_all(body, "").into_owned()
+}
+
+/// The commands that the page offers for a paste, in their order.
+pub fn commands(document: &str) -> Vec<String> {
+    let command = Regex::new(r#"<code class="command">(.*?)</code>"#).unwrap();
+    let found = command.captures_iter(document);
+    found
+        .map(|found| found[1].replace("<span>", "").replace("</span>", ""))
+        .collect()
+}
+
 /// The text of the element with this id, as it is written in the document.
 pub fn text(document: &str, id: &str) -> String {
     let element = format!(r#"(?s)<(\w+) id="{id}"[^>]*>(.*?)</"#);

@@ -8,90 +8,88 @@ function roundUp(number) {
   return [1, 2, 5, 10].map((factor) => factor * unit).find((limit) => limit >= number);
 }
 
-const clock = (time) => new Date(time).toLocaleTimeString("en", { hour: "2-digit", minute: "2-digit", hourCycle: "h23" });
+const clock = (time, second) => new Date(time).toLocaleTimeString("en", { hour: "2-digit", minute: "2-digit", second, hourCycle: "h23" });
 
 const FIGURES = {
   lag: {
     title: "Lag",
-    of: (history, index) => history.lag_records[index],
-    isMinimum: (history, index) => history.lag_is_minimum[index],
-    words: (history, index) => {
-      const [records, isMinimum] = [history.lag_records[index], history.lag_is_minimum[index]];
+    of: (sample) => sample.records,
+    isMinimum: (sample) => sample.isMinimum,
+    words: ({ records, isMinimum, seconds }) => {
       if (!isKnown(records)) return "unknown";
-      const seconds = isMinimum ? "" : ` (${duration(history.lag_seconds[index])})`;
-      return `${isMinimum ? "at least " : ""}${plural(records, "record")}${seconds}`;
+      return `${isMinimum ? "at least " : ""}${plural(records, "record")}${isMinimum ? "" : ` (${duration(seconds)})`}`;
     },
   },
   throughput: {
     title: "Throughput",
-    of: (history, index) => history.records_per_second[index],
+    of: (sample) => sample.rate,
     isMinimum: () => false,
-    words: (history, index) => {
-      const rate = history.records_per_second[index];
-      return isKnown(rate) ? `${count(rate >= 10 ? Math.round(rate) : rate)} records/s` : "unknown";
-    },
+    words: ({ rate }) => (isKnown(rate) ? `${count(rate >= 10 ? Math.round(rate) : rate)} records/s` : "unknown"),
   },
 };
 
 /** The sample under the pointer or the keyboard's cursor; the newest one without either. */
-function sampleAt(history, age) {
-  if (age === null) return history.age_seconds.length - 1;
-  let best = 0;
-  history.age_seconds.forEach((one, index) => {
-    if (Math.abs(one - age) < Math.abs(history.age_seconds[best] - age)) best = index;
-  });
-  return best;
+function sampleAt(samples, age) {
+  if (age === null) return samples.at(-1);
+  return samples.reduce((best, one) => (Math.abs(one.age - age) < Math.abs(best.age - age) ? one : best), samples[0]);
 }
 
-/** One chart of `history` over the last `hours`. `cursor` is an age in seconds, or null; `lag` is the lag of this moment in words. */
-function chart(history, kind, { hours, cursor, now, width, lag, whose }) {
+/** The time of a chart in seconds: that of its samples, at most `hours`. */
+const spanOf = (samples, hours) => Math.min(hours * 3600, Math.max(3, samples[0]?.age ?? 0));
+
+/** One chart of the `samples` of mirror `name`. `cursor` is an age in seconds, or null; `lag` is the lag of this moment in words. */
+function chart(name, samples, kind, { hours, cursor, now, width, lag, whose }) {
   const figure = FIGURES[kind];
   const { height, left, right, top, bottom } = CHART;
-  const span = hours * 3600;
+  const span = spanOf(samples, hours);
   const x = (age) => (width - right - (age / span) * (width - left - right)).toFixed(1);
-  const shown = history.age_seconds.map((age, index) => index).filter((index) => history.age_seconds[index] <= span);
-  const highest = shown.reduce((most, index) => Math.max(most, figure.of(history, index) ?? 0), 0);
+  const shown = samples.filter((one) => one.age <= span && figure.of(one) !== undefined);
+  const highest = shown.reduce((most, one) => Math.max(most, figure.of(one) ?? 0), 0);
   const limit = roundUp(highest);
   const floor = height - bottom;
   const y = (value) => (floor - (value / limit) * (floor - top)).toFixed(1);
 
-  // Grey: the figure is unknown, or no sample was made, as before the start of the process.
-  let [line, area, unknown, open, last] = ["", "", "", null, span];
+  // Grey: the figure is unknown, or the process made no sample.
+  let [line, area, unknown, open, last] = ["", "", "", null, Math.min(span, samples[0]?.age ?? 0)];
   const shade = (from, to) => (unknown += `M${x(from)},${top}H${x(to)}V${floor}H${x(from)}Z`);
   const close = () => {
     if (open !== null) area += `L${x(last)},${floor}L${x(open)},${floor}Z`;
     open = null;
   };
-  for (const index of shown) {
-    const [age, value] = [history.age_seconds[index], figure.of(history, index)];
+  const draw = (age, value) => {
+    const point = `${x(age)},${y(value)}`;
+    line += `${open === null ? "M" : "L"}${point}`;
+    area += open === null ? `M${x(age)},${floor}L${point}` : `L${point}`;
+    open ??= age;
+  };
+  for (const sample of shown) {
+    const [age, value] = [sample.age, figure.of(sample)];
     const isGap = last - age > 60;
     if (isGap || !isKnown(value)) close();
-    if (isGap || !isKnown(value) || figure.isMinimum(history, index)) shade(last, age);
-    if (isKnown(value)) {
-      const point = `${x(age)},${y(value)}`;
-      line += `${open === null ? "M" : "L"}${point}`;
-      area += open === null ? `M${x(age)},${floor}L${point}` : `L${point}`;
-      open ??= age;
-    }
+    if (last > age && (isGap || !isKnown(value) || figure.isMinimum(sample))) shade(last, age);
+    // A rate holds since the sample before.
+    if (kind === "throughput" && open === null && !isGap) draw(last, value);
+    if (isKnown(value)) draw(age, value);
     last = age;
   }
   close();
 
-  const at = sampleAt(history, cursor);
+  const timeOf = (age) => clock(now - age * 1000, span < 600 ? "2-digit" : undefined);
+  const at = sampleAt(shown, cursor);
   // The newest sample can be older than an outage.
   const isLive = cursor === null && kind === "lag";
-  const words = isLive ? lag : at < 0 ? "unknown" : figure.words(history, at);
-  const when = isLive || at < 0 ? "now" : `at ${clock(now - history.age_seconds[at] * 1000)}`;
+  const words = isLive ? lag : at ? figure.words(at) : "unknown";
+  const when = isLive || !at || at.age < 1 ? "now" : `at ${timeOf(at.age)}`;
   const step = span / 3;
   const marks = [0, 1, 2, 3].map((number) => {
     const age = number * step;
     const anchor = number === 0 ? "end" : number === 3 ? "start" : "middle";
-    return svg("text", { x: x(age), y: height - 5, "text-anchor": anchor }, number ? clock(now - age * 1000) : "now");
+    return svg("text", { x: x(age), y: height - 5, "text-anchor": anchor }, number ? timeOf(age) : "now");
   });
-  const label = `${figure.title} of ${history.name}, last ${hours} h: ${words} ${when}, highest ${count(highest)}`;
+  const label = `${figure.title} of ${name}, last ${duration(span)}: ${words} ${when}, highest ${count(highest)}`;
   return element(
     "figure",
-    { class: "chart", "data-chart": history.name },
+    { class: "chart", "data-chart": name, "data-span": span },
     element("figcaption", {}, element("span", {}, figure.title + whose), element("output", {}, element("b", {}, words), ` ${when}`)),
     svg(
       "svg",
@@ -100,20 +98,18 @@ function chart(history, kind, { hours, cursor, now, width, lag, whose }) {
       svg("path", { class: "grid", d: `M0,${top}H${width}M0,${floor}H${width}` }),
       svg("path", { class: "area", d: area }),
       svg("path", { class: "line", d: line }),
-      cursor === null || at < 0 ? null : svg("path", { class: "cursor", d: `M${x(history.age_seconds[at])},${top}V${floor}` }),
-      svg("text", { x: left, y: top + 12, class: "limit" }, count(limit)),
+      cursor === null || !at ? null : svg("path", { class: "cursor", d: `M${x(at.age)},${top}V${floor}` }),
+      line ? svg("text", { x: left, y: top + 12, class: "limit" }, count(limit)) : null,
       marks,
       // Without a word, a grey area looks like a high figure.
-      history.age_seconds[0] < span / 3
-        ? svg("text", { x: width / 3, y: height / 2, "text-anchor": "middle" }, `no figures before ${clock(now - history.age_seconds[0] * 1000)}`)
-        : null,
+      line ? null : svg("text", { x: width / 2, y: height / 2, "text-anchor": "middle" }, "no figures"),
     ),
   );
 }
 
 /** The age in seconds under a pointer. */
-function ageAt(figure, event, hours) {
+function ageAt(figure, event) {
   const box = figure.querySelector("svg").getBoundingClientRect();
   const part = (event.clientX - box.left) / box.width;
-  return Math.min(1, Math.max(0, 1 - part)) * hours * 3600;
+  return Math.min(1, Math.max(0, 1 - part)) * figure.dataset.span;
 }

@@ -17,9 +17,20 @@ function fill(node, attributes, children) {
   return node;
 }
 
-/** Text in which backticks mark commands. */
-const marked = (text) =>
-  text.split("`").map((part, index) => (index % 2 ? element("code", {}, part) : part));
+/** A command. A click selects all of it. Each word has an element, so that a line does not break at the hyphen of an option. */
+const pasteable = (command) =>
+  element("code", { class: "command" }, command.split(" ").flatMap((word, index) => [index ? " " : null, element("span", {}, word)]));
+
+/** A reason, with its commands completed for `scope`. */
+const withCommands = (text, scope) => inParts(text, scope).map((part) => (part.command ? pasteable(part.command) : part));
+
+/** Text in which backticks mark commands and other code. */
+const marked = (text, scope) =>
+  text.split("`").map((part, index) => {
+    if (index % 2 === 0) return part;
+    const [before, found, after] = inParts(part, scope);
+    return found?.command && !before && !after ? pasteable(found.command) : element("code", {}, part);
+  });
 
 /** Makes the children of `at` equal to `wanted`. Equal nodes stay, so that selected text and the focus stay. */
 function show(at, ...wanted) {

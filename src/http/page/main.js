@@ -5,7 +5,7 @@ const remedies = readRemedies(at("failures").textContent);
 
 /** The reader's choices; links carry them. */
 const choices = { topic: "", state: "", partition: "", hours: 6 };
-let [status, partitions, histories] = [null, [], new Map()];
+let [status, partitions, histories, observed] = [null, [], new Map(), new Map()];
 /** The server's time, and the time of its last answer here. */
 let [now, heardAt, trouble] = [Date.now(), null, ""];
 let [listed, cursor, plan, shown] = [innerWidth > 640 ? 20 : 5, null, null, []];
@@ -52,10 +52,13 @@ function render() {
   document.title = `${isBad ? "! " : ""}${mirrorsInWords(all)} truemirror ${status.sidecar}`;
   show(at("process"), `${status.sidecar}, version ${status.version}`);
   show(at("headline"), headline(all));
-  show(at("notes"), notes(all));
-  show(at("to-do"), toDo(all, obstacles, remedies));
+  const server = serverOf(status);
+  show(at("notes"), notes(all, server));
+  show(at("to-do"), toDo(all, obstacles, remedies, server));
 
   renderMirrors();
+  // Both choices show the same in the first hour.
+  at("hours").hidden = ![...histories.values()].some((one) => one.age_seconds[0] > 3600);
   for (const button of document.querySelectorAll("[data-hours]")) {
     button.setAttribute("aria-pressed", String(Number(button.dataset.hours) === choices.hours));
   }
@@ -67,8 +70,8 @@ function render() {
   show(at("map"), shown.length ? map(shown, plan, choices.partition) : null);
   const selected = all.find((one) => one.id === choices.partition);
   show(at("selected"), selected ? details(selected, status, remedies, now) : null);
-  show(at("partitions"), table(shown, listed));
-  show(at("transactions"), transactions(wanted, now));
+  show(at("partitions"), table(shown, listed, server));
+  show(at("transactions"), transactions(wanted, now, server));
   show(at("held"), heldTopics(status, isWanted));
   show(at("processes"), processes(status, all));
 }
@@ -78,7 +81,9 @@ function renderMirrors() {
   const look = { hours: choices.hours, now, width: width > 700 ? Math.floor((width - 32) / 2) : width };
   const section = (mirror) => {
     const age = cursor?.mirror === mirror.name ? cursor.age : null;
-    return mirrorSection(mirror, status, partitions, histories.get(mirror.name), { ...look, cursor: age }, now);
+    const recorded = histories.get(mirror.name);
+    const samples = recorded && samplesOf(recorded, observed.get(mirror.name), heardAt);
+    return mirrorSection(mirror, status, partitions, samples, { ...look, cursor: age }, now);
   };
   show(at("mirrors"), status.mirrors.map(section));
 }
@@ -106,14 +111,17 @@ async function poll() {
   try {
     const answer = await ask("api/v1/status");
     if (answer) {
+      const arrived = Date.now();
       if (begun - historyAt > 15000) {
         const found = await ask("api/v1/history");
-        histories = new Map(found.mirrors.map((one) => [one.name, one]));
+        histories = new Map(found.mirrors.map((one) => [one.name, { ...one, time: Date.now() }]));
         [historyAt, missing] = [begun, found.missing_processes];
       }
       answer.missing = missing;
       answer.peers = answer.group.members.length > 1 ? await ask("api/v1/peers") : [];
       [status, partitions, heardAt, trouble] = [answer, partitionsOf(answer), Date.now(), ""];
+      const here = (name) => partitions.filter((one) => one.mirror === name && one.owner === status.sidecar);
+      observed = new Map(status.mirrors.map(({ name }) => [name, observe(observed.get(name), here(name), status.started_at_seconds, arrived)]));
     }
   } catch (error) {
     trouble = error.message;
@@ -171,14 +179,13 @@ function point(target, ageOf) {
   cursor = figure ? { mirror, age: ageOf(figure, before?.mirror === mirror ? before.age : 0) } : null;
   if (status && (before || cursor)) renderMirrors();
 }
-at("mirrors").addEventListener("pointermove", (event) => point(event.target, (figure) => ageAt(figure, event, choices.hours)));
+at("mirrors").addEventListener("pointermove", (event) => point(event.target, (figure) => ageAt(figure, event)));
 at("mirrors").addEventListener("pointerleave", () => point(document, null));
 at("mirrors").addEventListener("keydown", (event) => {
   const step = { ArrowLeft: 1, ArrowRight: -1 }[event.key];
   if (!step) return;
   event.preventDefault();
-  const span = choices.hours * 3600;
-  point(event.target, (_, age) => Math.min(span, Math.max(0, age + (step * span) / 60)));
+  point(event.target, ({ dataset: { span } }, age) => Math.min(span, Math.max(0, age + (step * span) / 60)));
 });
 
 setInterval(renderAge, 5000);

@@ -30,13 +30,12 @@ function map(partitions, plan, selected) {
   partitions.forEach((one, index) => {
     const [x, y] = corner(index);
     // Other shapes than that of MIRRORING, for readers who see no difference between the colours.
-    const cell = one.state === "MIRRORING" || one.state === "STOPPED"
+    const cell = one.state === "MIRRORING" || one.state === "STOPPED" || one.state === "WAITING"
       ? `M${x},${y}h${side}v${side}h-${side}z`
       : one.state === "FAILED"
         ? `M${x},${y - gap}h${side}v${side + 2 * gap}h-${side}z`
         : `M${x + side / 2},${y}l${side / 2},${side / 2}l-${side / 2},${side / 2}l-${side / 2},-${side / 2}z`;
-    const kind = one.state === "MIRRORING" && !one.mirrors ? "waits" : one.state;
-    paths[kind] = (paths[kind] ?? "") + cell;
+    paths[one.state] = (paths[one.state] ?? "") + cell;
   });
   const chosen = partitions.findIndex((one) => one.id === selected);
   const frame = chosen < 0 ? "" : `M${corner(chosen)}h${side}v${side}h-${side}z`;
@@ -47,8 +46,6 @@ function map(partitions, plan, selected) {
     { viewBox: `-2 -2 ${width + 4} ${height + 4}`, width: width + 4, height: height + 4, role: "img", tabindex: "0", "aria-label": label },
     // FAILED lies on top.
     Object.keys(STATES).reverse().map((state) => svg("path", { class: `state ${state}`, d: paths[state] ?? "" })),
-    // MIRRORING, while a cluster does not answer.
-    svg("path", { class: "waits", d: paths.waits ?? "" }),
     svg("path", { class: "frame", d: frame }),
   );
 }

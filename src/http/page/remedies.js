@@ -23,34 +23,32 @@ function readRemedies(markdown) {
 const remedyOf = (reason, rows) =>
   rows.find(({ patterns }) => patterns.some((pattern) => pattern.test(reason))) ?? { cause: "", remedy: "follow the reason" };
 
-/** FAILED partitions, together where topic and reason are the same but for numbers. */
-function failuresOf(partitions) {
-  const found = new Map();
-  for (const one of partitions) {
-    if (one.state !== "FAILED") continue;
-    const key = JSON.stringify([one.mirror, one.topic, (one.reason ?? "").replaceAll(/\d+/g, "#")]);
-    const same = found.get(key);
-    if (same) same.indexes.push(one.partition);
-    else found.set(key, { key, first: one, indexes: [one.partition] });
-  }
-  return [...found.values()];
+/** FAILED partitions, together where they have a remedy in common. Each failure has a list of partitions for each of its reasons. */
+function failuresOf(partitions, rows) {
+  const failed = partitions.filter((one) => one.state === "FAILED");
+  const reasons = groupsOf(failed, (one) => [one.mirror, one.permanent, shapeOf(sharedReason(one) ?? "")]);
+  const rowOf = ([one]) => remedyOf(one.reason ?? "", rows);
+  const keyOf = (same) => [same[0].mirror, same[0].permanent, rowOf(same).remedy, rowOf(same).cause || reasons.indexOf(same)];
+  return groupsOf(reasons, keyOf).map((same) => ({ ...rowOf(same[0]), reasons: same }));
 }
 
 /** A transaction that is open for longer is an alert. */
 const OPEN_MINUTES = 15;
 const LAG_SECONDS = 60;
 
+const isOverdue = (one, now) => isKnown(one.open_transaction?.started_at_ms) && now - one.open_transaction.started_at_ms > OPEN_MINUTES * 60000;
+
 /** All other obstacles, each in words, with the remedy of docs/monitoring.md. Backticks mark commands. */
 function obstaclesOf(status, partitions, now) {
   const all = [];
-  const add = (words, remedy, isBad = false) => all.push({ words, remedy, isBad });
+  const add = (words, remedy, isBad = false, about = {}) => all.push({ words, remedy, isBad, about });
   const error = (cluster) => (cluster.last_error ? `: ${cluster.last_error}` : "");
   const silence = (cluster) =>
     isKnown(cluster.last_contact_seconds) ? `has not answered for ${duration(cluster.last_contact_seconds)}` : "has not answered yet";
   const { destination, group } = status;
   if (!answers(destination)) {
     add(
-      `The destination ${silence(destination)}${error(destination)}. This process copies nothing.`,
+      `The destination ${serversInWords(destination)} ${silence(destination)}${error(destination)}. This process copies nothing.`,
       "check the brokers and the network with `truemirror check`. Mirroring resumes when the cluster answers",
       true,
     );
@@ -69,10 +67,14 @@ function obstaclesOf(status, partitions, now) {
       if (source_reachable || !answers(mirror.source)) continue;
       add(`Mirror ${mirror.name}: the source does not answer process ${sidecar}.`, "run `truemirror check` on the host of that process", true);
     }
-    for (const { topic, reason } of mirror.topic_errors) {
-      // Its partitions say the same.
-      if (mirror.partitions.some((one) => one.topic === topic && one.state === "FAILED")) continue;
-      add(`Mirror ${mirror.name}: truemirror does not mirror topic ${topic}: ${reason}`, null, true);
+    // FAILED partitions say the same as their topic.
+    const failed = new Set(topicsOf(partitions.filter((one) => one.mirror === mirror.name && one.state === "FAILED")));
+    const errors = mirror.topic_errors.filter(({ topic }) => !failed.has(topic));
+    const reasonOf = (error) => sharedReason({ ...error, mirror: mirror.name });
+    for (const same of groupsOf(errors, reasonOf)) {
+      const topics = topicsOf(same);
+      const words = `truemirror does not mirror topic${topics.length === 1 ? "" : "s"} ${listInWords(topics, 5)}: ${reasonOf(same[0])}`;
+      add(`Mirror ${mirror.name}: ${words}`, null, true, { mirror: mirror.name, topics });
     }
     for (const { name: job, last_error } of jobsOf(mirror, status.peers)) {
       if (last_error) add(`Mirror ${mirror.name}, ${job}: ${last_error}`, "follow the reason. Records are still copied");
@@ -85,7 +87,7 @@ function obstaclesOf(status, partitions, now) {
         "If it runs, check the network to its listener, and `[peers.security]` in the configuration",
     );
   }
-  const ownerless = partitions.filter((one) => one.state === "MIRRORING" && !one.owner);
+  const ownerless = partitions.filter((one) => isStalled(one) && !one.owner);
   if (ownerless.length && !status.peers.some((one) => one.error)) {
     add(
       `No process has ${plural(ownerless.length, "partition")}, such as ${ownerless[0].topic}-${ownerless[0].partition}.`,
@@ -109,7 +111,7 @@ function obstaclesOf(status, partitions, now) {
   }
   for (const one of partitions) {
     const open = one.open_transaction;
-    if (!open || !(now - open.started_at_ms > OPEN_MINUTES * 60000)) continue;
+    if (!isOverdue(one, now)) continue;
     add(
       `${one.topic}-${one.partition}, ${transactionInWords(open, now)}: ${one.reason ?? ""}`,
       "make sure that the producer is dead, then run the command in the reason",

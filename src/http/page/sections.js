@@ -6,13 +6,13 @@ function headline(partitions) {
 }
 
 /** Figures that the first line leaves out. */
-function notes(partitions) {
+function notes(partitions, server) {
   const { undecided } = lagOf(partitions);
   const failed = partitions.find((one) => one.state === "FAILED");
   return [
     undecided ? element("p", {}, `${plural(undecided, "more record")} wait for open transactions of the source.`) : null,
     failed
-      ? element("p", {}, marked(`A FAILED partition also lacks all records since its failure. \`truemirror stop --dry-run --mirror ${quoted(failed.mirror)} --all\` counts them and changes nothing.`))
+      ? element("p", {}, marked(`A FAILED partition also lacks all records since its failure. \`truemirror stop --dry-run --mirror ${quoted(failed.mirror)} --all\` counts them and changes nothing.`, { server }))
       : null,
   ];
 }
@@ -23,35 +23,52 @@ const LISTED = 20;
 const more = (all) => (all.length > LISTED ? element("li", {}, `${count(all.length - LISTED)} more`) : null);
 
 /** The work of the operator: failures with their remedies first. */
-function toDo(partitions, obstacles, remedies) {
-  const failures = failuresOf(partitions);
+function toDo(partitions, obstacles, remedies, server) {
+  const failures = failuresOf(partitions, remedies);
   const order = [...obstacles.filter((one) => one.isBad), null, ...obstacles.filter((one) => !one.isBad)];
-  const entries = order.flatMap((one) => (one ? [obstacle(one)] : [...failures.slice(0, LISTED).map((one) => failure(one, remedies)), more(failures)]));
+  const entries = order.flatMap((one) => (one ? [obstacle(one, server)] : [...failures.slice(0, LISTED).map((one) => failure(one, server)), more(failures)]));
   const isNothing = !failures.length && !obstacles.length;
   return isNothing ? element("p", { class: "quiet" }, "Nothing.") : element("ul", { class: "entries" }, entries);
 }
 
-function obstacle({ words, remedy, isBad }) {
-  return element("li", { class: isBad ? "bad" : "warn" }, element("p", { class: "reason" }, words), remedy && element("p", {}, element("b", {}, "Remedy: "), marked(remedy), "."));
-}
-
-function failure({ key, first, indexes }, remedies) {
-  const { cause, remedy } = remedyOf(first.reason ?? "", remedies);
-  const numbers = indexes.length > 12 ? `${indexes.slice(0, 12).join(", ")}, ...` : indexes.join(", ");
-  const planned = first.permanent ? ["not tried again until ", element("code", {}, recover(first))] : retryInWords(first);
-  const retry = remedy.includes("goes on by itself") ? "no command is needed" : planned;
+function obstacle({ words, remedy, isBad, about }, server) {
+  const scope = { ...about, server };
   return element(
     "li",
-    { class: "bad", "data-key": key },
+    { class: isBad ? "bad" : "warn" },
+    element("p", { class: "reason" }, withCommands(words, scope)),
+    remedy && element("p", {}, element("b", {}, "Remedy: "), marked(remedy, scope), "."),
+  );
+}
+
+/** The values for commands about some partitions of a mirror. */
+const scopeOf = (partitions, server) => ({ mirror: partitions[0].mirror, topics: topicsOf(partitions), server });
+
+/** Names the partition whose reason stands for those of others, which can have other numbers. */
+function whoseReason(partitions) {
+  const [first] = partitions;
+  return `${first.topic}-${first.partition}${partitions.length > 1 ? ` and ${count(partitions.length - 1)} more like it` : ""}`;
+}
+
+function failure({ cause, remedy, reasons }, server) {
+  const all = reasons.flat();
+  const [first, scope] = [all[0], scopeOf(all, server)];
+  const numbers = scope.topics.length > 1 ? "" : ` (partition${all.length === 1 ? "" : "s"} ${listInWords(all.map((one) => one.partition), 12)})`;
+  const retry = remedy.includes("goes on by itself") ? "no command is needed" : withCommands(retryInWords(first), scope);
+  const reason = (same) =>
     element(
-      "p",
-      {},
-      element("b", {}, `${first.topic}: ${plural(indexes.length, "partition")} FAILED`),
-      ` (partition${indexes.length === 1 ? "" : "s"} ${numbers}), mirror ${first.mirror}`,
-    ),
-    cause ? element("p", {}, "Cause: ", marked(cause), ".") : null,
-    element("p", {}, element("b", {}, "Remedy: "), marked(remedy), "."),
-    element("p", { class: "reason quiet" }, "Reason: ", withCommand(first.reason ?? "no reason is known", first)),
+      "li",
+      { class: "reason quiet" },
+      all.length > 1 ? `Reason of ${whoseReason(same)}: ` : "Reason: ",
+      withCommands(sharedReason(same[0]) ?? "no reason is known", scopeOf(same, server)),
+    );
+  return element(
+    "li",
+    { class: "bad", "data-key": first.id },
+    element("p", {}, element("b", {}, `${listInWords(scope.topics, 5)}: ${plural(all.length, "partition")} FAILED`), `${numbers}, mirror ${first.mirror}`),
+    cause ? element("p", {}, "Cause: ", marked(cause, { server }), ".") : null,
+    element("p", {}, element("b", {}, "Remedy: "), marked(remedy, scope), "."),
+    element("ul", {}, reasons.slice(0, LISTED).map(reason), more(reasons)),
     first.owner
       ? element("p", { class: "quiet" }, "Retry: ", retry, ".")
       : null,
@@ -59,14 +76,13 @@ function failure({ key, first, indexes }, remedies) {
 }
 
 /** A mirror: its clusters, charts, tasks, and how far its copy is compared. */
-function mirrorSection(mirror, status, partitions, history, choices, now) {
+function mirrorSection(mirror, status, partitions, samples, choices, now) {
   const own = partitions.filter((one) => one.mirror === mirror.name);
   // The samples are those of this process.
   const here = own.filter((one) => one.owner === status.sidecar);
   const look = { ...choices, lag: lagWithTime(lagOf(here)), whose: status.peers.length ? ` of process ${status.sidecar}` : "" };
   const compared = own.filter((one) => isKnown(one.verified_offset));
   const oldest = compared.reduce((most, one) => Math.max(most, one.last_verified_seconds), 0);
-  const servers = (cluster) => cluster.bootstrap_servers.join(", ");
   const tasks = jobsOf(mirror, status.peers).map(({ name, last_success_ms: at, last_error }) => {
     const [subject, done] = JOBS[name] ?? [name, "done"];
     const when = isKnown(at) ? `${done} ${ago((now - at) / 1000)}` : "no round yet";
@@ -76,8 +92,8 @@ function mirrorSection(mirror, status, partitions, history, choices, now) {
     "section",
     { class: "mirror", "data-key": mirror.name },
     element("h2", {}, `Mirror ${mirror.name}`),
-    element("p", { class: "quiet" }, `from ${servers(mirror.source)}`, mirror.deleting ? "; is being deleted" : ""),
-    history ? element("div", { class: "charts" }, chart(history, "lag", look), chart(history, "throughput", look)) : null,
+    element("p", { class: "quiet" }, `from ${serversInWords(mirror.source)} to ${serversInWords(status.destination)}`, mirror.deleting ? "; is being deleted" : ""),
+    samples ? element("div", { class: "charts" }, chart(mirror.name, samples, "lag", look), chart(mirror.name, samples, "throughput", look)) : null,
     element(
       "ul",
       { class: "facts" },
@@ -98,7 +114,6 @@ function mirrorSection(mirror, status, partitions, history, choices, now) {
 /** A button for each state that there is. */
 function legend(partitions, chosen) {
   const counts = countStates(partitions);
-  const stalled = partitions.filter(isStalled).length;
   return Object.keys(STATES)
     .filter((state) => counts[state] || state === chosen)
     .map((state) =>
@@ -106,7 +121,7 @@ function legend(partitions, chosen) {
         "button",
         { type: "button", "data-state": state, "aria-pressed": String(state === chosen), title: STATES[state], "data-key": state },
         element("i", { class: `swatch ${state}` }),
-        `${count(counts[state] ?? 0)} ${state}${state === "MIRRORING" && stalled ? `, ${count(stalled)} of them wait` : ""}`,
+        `${count(counts[state] ?? 0)} ${state}`,
       ),
     );
 }
@@ -116,10 +131,12 @@ function details(one, status, remedies, now) {
   const open = one.open_transaction;
   const owner = one.owner === status.sidecar ? `${one.owner} (this process)` : (one.owner ?? "unknown");
   const figure = (number) => (isKnown(number) ? String(number) : one.state === "STOPPED" ? "-" : "unknown");
+  const scope = scopeOf([one], serverOf(status));
+  const reason = reasonInWords(one);
   const rows = [
-    ["State", `${one.state}: ${isStalled(one) ? silenceInWords(one, "it") : STATES[one.state]}`],
-    ["Reason", reasonInWords(one)],
-    ["Remedy", one.state === "FAILED" ? marked(remedyOf(one.reason ?? "", remedies).remedy) : ""],
+    ["State", `${one.state}: ${STATES[one.state]}`],
+    ["Reason", reason && withCommands(reason, scope)],
+    ["Remedy", one.state === "FAILED" ? marked(remedyOf(one.reason ?? "", remedies).remedy, scope) : ""],
     ["Owner", owner],
     ["Source offset", figure(one.source_last_stable_offset)],
     ["Destination offset", figure(one.destination_high_watermark)],
@@ -141,8 +158,16 @@ function byUrgency(partitions) {
   return [...partitions].sort((a, b) => rank[a.state] - rank[b.state] || (b.lag_records ?? -1) - (a.lag_records ?? -1));
 }
 
-/** The columns are those of `truemirror describe`. */
-function table(partitions, limit) {
+const SEE_TO_DO = 'the reason and the remedy stand under "To do"';
+
+/** The line above the rows of a partition and its like. Reasons that another section has are not repeated. */
+function headingOf(one) {
+  if (one.state === "FAILED") return SEE_TO_DO;
+  return one.open_transaction && !isStalled(one) ? 'the reason stands under "Open transactions"' : reasonInWords(one);
+}
+
+/** The columns are those of `truemirror describe`. Partitions with the same reason stand together, below this reason. */
+function table(partitions, limit, server) {
   const none = (one) => (one.state === "STOPPED" ? "-" : "unknown");
   const figure = (one, number, words = String) => (isKnown(number) ? words(number) : none(one));
   const columns = [
@@ -152,26 +177,33 @@ function table(partitions, limit) {
     ["Destination offset", "figure", (one) => figure(one, one.destination_high_watermark)],
     ["Lag", "figure", (one) => figure(one, one.lag_records, count)],
     ["Seconds", "figure", (one) => figure(one, one.lag_seconds, (seconds) => seconds.toFixed(1))],
-    ["State", "name", (one) => element("span", { class: isStalled(one) ? "quiet" : `word ${one.state}` }, one.state)],
+    ["State", "name", (one) => element("span", { class: `word ${one.state}` }, one.state)],
     ["Verified", "name", verifiedInWords],
-    ["Reason", null, reasonInWords],
   ];
   if (partitions.some((one) => one.mirror !== partitions[0].mirror)) columns.unshift(["Mirror", "name", (one) => one.mirror]);
   const row = (one) => element("tr", {}, columns.map(([name, kind, cell]) => element("td", { class: kind, "data-label": name }, cell(one))));
+  const group = (same, index) => {
+    // Rows without a reason must not seem to belong to the line above them.
+    const words = headingOf(same[0]) || (index ? STATES[same[0].state] : "");
+    const whose = same.some((one) => headingOf(one) !== headingOf(same[0])) ? `${whoseReason(same)}: ` : "";
+    const heading = element("th", { class: "reason", colspan: columns.length, scope: "rowgroup" }, whose, withCommands(words, scopeOf(same, server)));
+    return element("tbody", {}, words ? element("tr", {}, heading) : null, same.map(row));
+  };
+  const groups = groupsOf(byUrgency(partitions).slice(0, limit), (one) => [one.mirror, one.state, shapeOf(headingOf(one))]);
   const rest = partitions.length - limit;
   return [
     element(
       "table",
       {},
       element("thead", {}, element("tr", {}, columns.map(([name, kind]) => element("th", { class: kind }, name)))),
-      element("tbody", {}, byUrgency(partitions).slice(0, limit).map(row)),
+      groups.map(group),
     ),
     rest > 0 ? element("button", { type: "button", "data-more": "" }, `Show more: ${count(rest)} left`) : null,
   ];
 }
 
 /** Transactions of the source that hold partitions back. */
-function transactions(partitions, now) {
+function transactions(partitions, now, server) {
   const open = partitions.filter((one) => one.open_transaction);
   const { undecided } = lagOf(partitions);
   const none = undecided ? `${plural(undecided, "record")} wait. The reasons of the partitions name old transactions.` : "None holds a partition back.";
@@ -181,25 +213,30 @@ function transactions(partitions, now) {
       "li",
       {},
       element("p", {}, element("b", {}, `${one.topic}-${one.partition}`), `: ${transactionInWords(one.open_transaction, now)}; ${plural(one.undecided_records, "record")} wait`),
-      one.reason ? element("p", { class: "reason" }, one.reason) : null,
+      isOverdue(one, now)
+        ? element("p", { class: "quiet" }, SEE_TO_DO)
+        : one.reason && element("p", { class: "reason" }, withCommands(one.reason, { server })),
     );
   return element("ul", { class: "entries" }, open.slice(0, LISTED).map(entry), more(open));
 }
 
-/** Topics with other configs than they will have at STOPPED. */
+/** Topics with other configs than they will have at STOPPED, folded. Topics with the same changes stand together. */
 function heldTopics(status, isWanted) {
-  const held = status.mirrors.flatMap((mirror) => mirror.held_topics.filter(({ topic }) => isWanted(mirror.name, topic)));
-  if (!held.length) return element("p", { class: "quiet" }, "None.");
   const config = ({ name, restored_value }) => (isKnown(restored_value) ? `${name}=${restored_value}` : `${name} as the broker's default`);
-  const entry = ({ topic, held_configs, write_denied }) =>
-    element(
-      "li",
-      {},
-      element("b", {}, topic),
-      held_configs.length ? `: held while mirrored, at STOPPED: ${held_configs.map(config).join(", ")}` : "",
-      write_denied ? "; read-only while mirrored: an ACL denies Write to everybody but super users until STOPPED" : "",
-    );
-  return element("ul", { class: "entries" }, held.slice(0, LISTED).map(entry), more(held));
+  const changesOf = ({ held_configs, write_denied }) =>
+    [held_configs.filter((one) => one.differs).map(config).join(", "), write_denied ? "the ACL that denies Write to everybody but super users is removed" : ""]
+      .filter(Boolean)
+      .join("; ");
+  const held = status.mirrors.flatMap((mirror) => mirror.held_topics.filter((one) => isWanted(mirror.name, one.topic) && changesOf(one)));
+  if (!held.length) return element("p", { class: "quiet" }, "None differs from its value at STOPPED.");
+  const groups = groupsOf(held, changesOf);
+  const entry = (same) => element("li", {}, element("b", {}, listInWords(topicsOf(same), LISTED)), `: ${changesOf(same[0])}`);
+  return element(
+    "details",
+    {},
+    element("summary", {}, `${plural(held.length, "topic")} will have other settings at STOPPED`),
+    element("ul", { class: "entries" }, groups.slice(0, LISTED).map(entry), more(groups)),
+  );
 }
 
 /** The processes that share the work, and who has how much. */

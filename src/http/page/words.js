@@ -1,8 +1,9 @@
 // Figures and states in the words of `truemirror describe`. Must not touch the document.
 
-/** In the order of their urgency. The meanings are those of docs/monitoring.md. */
+/** In the order of their urgency. The meanings are those of docs/monitoring.md. Only this page has WAITING. */
 const STATES = {
   FAILED: "the reason names the cause",
+  WAITING: "MIRRORING, but a cluster or a process does not answer",
   UNKNOWN: "truemirror has not looked at the partition yet",
   LOG_TRUNCATION: "truemirror compares both logs before the first append",
   EPOCH_FENCING: "the source has a new leader; truemirror checks its log",
@@ -60,7 +61,8 @@ function partitionsOf(status) {
     const add = (owner, sourceAnswers) => (one) => {
       const id = `${mirror.name}/${one.topic}/${one.partition}`;
       const mirrors = one.state === "MIRRORING" && owner !== null && reached && sourceAnswers;
-      all.set(id, { ...one, id, owner, mirror: mirror.name, mirrors, sourceAnswers, destinationAnswers: reached });
+      const state = one.state === "MIRRORING" && !mirrors ? "WAITING" : one.state;
+      all.set(id, { ...one, id, state, owner, mirror: mirror.name, mirrors, sourceAnswers, destinationAnswers: reached });
     };
     mirror.other_partitions.forEach(add(null, answers(mirror.source)));
     for (const share of sharesOf(mirror, status.peers)) share.partitions.forEach(add(share.sidecar, share.source_reachable));
@@ -69,9 +71,9 @@ function partitionsOf(status) {
   });
 }
 
-const isStalled = (one) => one.state === "MIRRORING" && !one.mirrors;
+const isStalled = (one) => one.state === "WAITING";
 
-/** Why a partition is MIRRORING and does not count as mirroring. */
+/** Why a partition is WAITING. */
 function silenceInWords(one, subject) {
   if (!one.destinationAnswers) return "the destination does not answer";
   return one.sourceAnswers ? `no process answers for ${subject}` : "the source does not answer";
@@ -108,11 +110,11 @@ function mirrorsInWords(partitions) {
   if (!partitions.length) return "No partition is mirrored yet.";
   if (!total) return "All partitions are STOPPED: the topics are ordinary and writable.";
   const mirroring = partitions.filter((one) => one.mirrors).length;
-  const others = partitions.filter((one) => one.state !== "STOPPED" && one.state !== "MIRRORING");
+  const others = partitions.filter((one) => one.state !== "STOPPED" && !one.mirrors && !isStalled(one));
   const rest = others.length ? `; ${statesInWords(others)}` : "";
   const silent = partitions.find(isStalled);
   const why = silent ? `: ${silenceInWords(silent, "the rest")}` : "";
-  return `${count(mirroring)} of ${plural(total, "partition")} mirror${why}${rest}.`;
+  return `${count(mirroring)} of ${plural(total, "partition")} mirror${total === 1 ? "s" : ""}${why}${rest}.`;
 }
 
 /** The loss of a failover now, in a sentence. */
@@ -122,7 +124,7 @@ function lossInWords(partitions) {
   const isGone = partitions.some((one) => one.state !== "STOPPED" && !one.sourceAnswers);
   const when = isGone ? "If you failed over now" : "If the source died now";
   // Nobody can count the records of a silent source, but the age of the copy is known.
-  const isAgeKnown = partitions.every((one) => one.state === "STOPPED" || (one.state === "MIRRORING" && isKnown(one.lag_seconds)));
+  const isAgeKnown = partitions.every((one) => one.state === "STOPPED" || ((one.mirrors || isStalled(one)) && isKnown(one.lag_seconds)));
   const least = lag.records ? ` (at least ${count(lag.records)})` : "";
   if (isGone && isAgeKnown) return `${when}, records written in the last ${duration(lag.seconds)} would be missing${least}.`;
   if (lag.isMinimum && !lag.records) return `${when}, an unknown number of records would be missing.`;
@@ -154,26 +156,37 @@ function countStates(partitions) {
   return counts;
 }
 
-/** Completes the command in a reason, so that it can be pasted. */
-function withCommand(reason, one) {
-  if (reason.includes("truemirror recover --")) return reason;
-  return reason.replaceAll("truemirror recover", recover(one));
+/** "orders, payments", or the first names and the number of the others. */
+const listInWords = (names, most) =>
+  names.length > most ? `${names.slice(0, most).join(", ")} and ${count(names.length - most)} more` : names.join(", ");
+
+const topicsOf = (partitions) => [...new Set(partitions.map((one) => one.topic))];
+
+/** Items with an equal key together, in the order of their first items. */
+function groupsOf(items, keyOf) {
+  const groups = new Map();
+  for (const item of items) {
+    const key = JSON.stringify(keyOf(item));
+    if (!groups.has(key)) groups.set(key, []);
+    groups.get(key).push(item);
+  }
+  return [...groups.values()];
 }
 
-const recover = (one) => `truemirror recover --mirror ${quoted(one.mirror)} --topics ${quoted(one.topic)}`;
+const serversInWords = (cluster) => listInWords(cluster.bootstrap_servers, 3);
 
 /** When truemirror tries a FAILED partition again. */
 function retryInWords(one) {
   if (one.state !== "FAILED" || !one.owner) return "";
-  if (one.permanent) return `not tried again until ${recover(one)}`;
+  if (one.permanent) return "not tried again until truemirror recover";
   if (isKnown(one.next_retry_seconds)) return `attempt ${one.retry_attempt + 1} in ${Math.round(one.next_retry_seconds)} s`;
   return `tried again ${one.retry_attempt} times`;
 }
 
 /** Why the partition is where it is. */
 function reasonInWords(one) {
-  const parts = [withCommand(one.reason ?? WAITS[one.state] ?? "", one), retryInWords(one)];
-  if (isStalled(one)) parts.unshift(silenceInWords(one, "it"));
+  const parts = [sharedReason(one) ?? WAITS[one.state], retryInWords(one)];
+  if (isStalled(one)) parts.unshift(silenceInWords(one, "this partition"));
   if (one.state !== "FAILED" && one.undecided_records > 0) {
     parts.push(`${plural(one.undecided_records, "record")} wait for open transactions of the source`);
   }

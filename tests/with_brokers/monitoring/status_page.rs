@@ -1,6 +1,6 @@
 //! The status page of real processes. `tests/without_brokers` has the other tests of the page.
 
-use crate::support::browser::{document, text};
+use crate::support::browser::{commands, document, text};
 use crate::support::daemon::Daemon;
 use crate::support::kafka::unique;
 use crate::support::pairs::proxied_pair;
@@ -56,12 +56,14 @@ async fn the_page_follows_a_mirror_through_a_failure_and_the_loss_of_its_source(
     source.proxy().set_mode_of_all(Mode::Refuse);
     let is_gone = |status: &serde_json::Value| status["mirrors"][0]["source"]["reachable"] == false;
     daemon.wait_until("the source is gone", is_gone).await;
-    shows(
-        &mut daemon,
-        "0 of 2 partitions mirror",
-        "<code>truemirror stop --mirror test --all</code>",
-    )
-    .await;
+    let page = shows(&mut daemon, "0 of 2 partitions mirror", "1 WAITING").await;
+    // The listener has a port of the system.
+    let stop = "truemirror stop --mirror test --all --server 127.0.0.1:";
+    let commands = commands(&page);
+    assert!(
+        commands.iter().any(|command| command.starts_with(stop)),
+        "{commands:?}"
+    );
 }
 
 /// For `tests/run full`: these tests wait for samples of the history, or for thousands of partitions.

@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use crate::support::browser::{document, text};
+use crate::support::browser::{commands, document, shown, text};
+use regex::Regex;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
@@ -87,7 +88,10 @@ fn healthy(partitions: i32) -> Status {
             members: vec![member],
             may_decide: true,
         },
-        destination: cluster(true),
+        destination: ClusterStatus {
+            bootstrap_servers: vec!["standby.example.org:9092".to_owned()],
+            ..cluster(true)
+        },
         mirrors: vec![MirrorStatus {
             name: "eu-to-us".to_owned(),
             source: cluster(true),
@@ -112,16 +116,22 @@ async fn a_healthy_mirror_is_said_in_the_first_line() {
     assert!(
         text(&page, "summary").starts_with("22 partitions of 312: 22 MIRRORING; lag 0 records")
     );
-    assert!(
-        page.contains("Lag of eu-to-us, last 6 h: 1,204 records (0.4 s) now"),
-        "{page}"
-    );
+    // The process has just started: the charts span seconds, have no grey, and need no choice of hours.
+    let lag = r"Lag of eu-to-us, last [0-9.ms ]+: 1,204 records \(0\.4 s\) now";
+    assert!(Regex::new(lag).unwrap().is_match(&page), "{page}");
+    let without_grey = page.matches(r#"<path class="unknown" d="">"#);
+    assert_eq!(without_grey.count(), 2, "{page}");
+    assert!(page.contains(r#"Time of the charts" hidden="">"#), "{page}");
+    // The page measures this itself, before the second sample of the process.
+    assert!(page.contains("<b>0 records/s</b>"), "{page}");
+    let clusters = "from kafka.example.org:9092 to standby.example.org:9092";
+    assert!(shown(&page).contains(clusters), "{page}");
 }
 
 #[tokio::test]
 async fn names_and_reasons_are_text_whatever_they_contain() {
     let markup = "<img src=x onerror=alert(1)><b>'\"&amp;`x`</b>";
-    let shown = "&lt;img src=x onerror=alert(1)&gt;&lt;b&gt;'\"&amp;amp;`x`&lt;/b&gt;";
+    let escaped = "&lt;img src=x onerror=alert(1)&gt;&lt;b&gt;'\"&amp;amp;`x`&lt;/b&gt;";
     let mut status = healthy(2);
     let mirror = &mut status.mirrors[0];
     mirror.jobs = vec![JobStatus {
@@ -152,15 +162,19 @@ async fn names_and_reasons_are_text_whatever_they_contain() {
         "1 of 2 partitions mirror; 1 FAILED. If the source died now, an unknown number of records would be missing."
     );
     for words in [
-        &format!("<b>{shown}: 1 partition FAILED</b>"),
-        &format!("differ at offset 17: {shown}"),
-        &format!("Mirror eu-to-us, groups: group {shown}"),
+        &format!("<b>{escaped}: 1 partition FAILED</b>"),
+        &format!("differ at offset 17: {escaped}"),
+        &format!("Mirror eu-to-us, groups: group {escaped}"),
         "stop that program, then mirror the topic again",
-        "not tried again until truemirror recover --mirror eu-to-us --topics '",
-        &format!("{shown}={shown}"),
+        &format!("{escaped}={escaped}"),
     ] {
         assert!(page.contains(words), "{words} in {page}");
     }
+    let topic = escaped.replace('\'', r"'\''");
+    let retry = format!(
+        "not tried again until truemirror recover --mirror eu-to-us --topics '{topic}' --server us-1:9494."
+    );
+    assert!(shown(&page).contains(&retry), "{retry} in {page}");
     assert!(!page.contains("<img"), "{page}");
 }
 
@@ -182,7 +196,7 @@ async fn a_rescue_that_waits_for_a_right_gets_no_advice_to_delete() {
         assert!(page.contains(words), "{words} in {page}");
     }
     // The page also carries the text of the manual, which it does not show.
-    assert!(!page.contains("<pre>kafka-topics.sh"), "{page}");
+    assert!(!shown(&page).contains("kafka-topics.sh"), "{page}");
 }
 
 #[tokio::test]
@@ -199,9 +213,92 @@ async fn a_dead_source_is_said_with_the_remedy() {
         text(&page, "headline"),
         "0 of 10 partitions mirror: the source does not answer. If you failed over now, records written in the last 2m 5s would be missing (at least 500)."
     );
+    let shown = shown(&page);
+    let silence = "Mirror eu-to-us: the source has not answered for 2m 5s: connection refused.";
+    assert!(shown.contains(silence), "{shown}");
+    assert_eq!(
+        commands(&page),
+        [
+            "truemirror check",
+            "truemirror stop --mirror eu-to-us --all --server us-1:9494"
+        ]
+    );
+    assert!(text(&page, "summary").starts_with("10 partitions: 10 WAITING;"));
+    assert!(!shown.contains("MIRRORING"), "{shown}");
+    // In the first line, and above the rows of the table.
+    assert_eq!(shown.matches("the source does not answer").count(), 2);
+}
+
+#[tokio::test]
+async fn a_reason_stands_once_and_its_commands_are_complete() {
+    let mut status = healthy(60);
+    status.group.members[0].address = "127.0.0.1:9494".to_owned();
+    let acls = |topic: &str| {
+        format!(
+            "kafka-acls.sh --bootstrap-server b:9092 --add --allow-principal 'User:CN=a b' --operation Create --topic {topic}"
+        )
+    };
+    for one in &mut status.mirrors[0].partitions {
+        let (topic, offset) = (&*one.topic, one.partition);
+        let reason = match topic {
+            "orders-0" | "orders-1" => format!(
+                "the source removed offsets 0 to {offset}; then run truemirror recover --mirror eu-to-us --topics {topic}"
+            ),
+            "orders-2" | "orders-3" => format!("CreateTopics was refused: {}, or wait", acls(topic)),
+            // Neither the value of a record nor the first half of a command is offered.
+            "orders-4" => r#"value "\" kafka-topics.sh --delete --topic a "; kafka-acls.sh --add --topic <name>"#.to_owned(),
+            _ => format!("fills {offset} offsets"),
+        };
+        if topic != "orders-5" {
+            one.state = PartitionState::Failed;
+        }
+        one.reason = Some(reason);
+    }
+    let page = opened(status, Access::default(), "#topic=orders-5").await;
+    let shown = shown(&page);
+    for (words, times) in [
+        ("orders-0, orders-1: 20 partitions FAILED", 1),
+        ("the source removed offsets", 1),
+        ("orders-2, orders-3: 20 partitions FAILED", 1),
+        ("CreateTopics was refused", 2),
+        ("orders-5-0 and 9 more like it: fills 0 offsets", 1),
+        ("fills ", 1),
+    ] {
+        assert_eq!(shown.matches(words).count(), times, "{words} in {shown}");
+    }
+    let recover = "truemirror recover --mirror eu-to-us --topics orders-0,orders-1";
+    assert_eq!(
+        commands(&page),
+        [
+            "truemirror stop --dry-run --mirror eu-to-us --all",
+            recover,
+            recover,
+            acls("orders-2").as_str(),
+            acls("orders-3").as_str(),
+        ]
+    );
+}
+
+#[tokio::test]
+async fn held_configs_are_folded_and_only_those_that_differ() {
+    let held = |topic: &str, retention: &str| HeldTopic {
+        topic: topic.into(),
+        restored_configs: vec![
+            ("compression.type".into(), None),
+            ("retention.ms".into(), Some(retention.into())),
+        ],
+        write_denied: false,
+    };
+    let recorded = RecordedMirror {
+        held: vec![held("a", "1000"), held("b", "-1"), held("c", "1000")],
+        ..RecordedMirror::default()
+    };
+    let mut status = healthy(1);
+    status.recorded = BTreeMap::from([("eu-to-us".to_owned(), recorded)]);
+    let page = opened(status, Access::default(), "").await;
     for words in [
-        "Mirror eu-to-us: the source has not answered for 2m 5s: connection refused.",
-        "<code>truemirror stop --mirror eu-to-us --all</code>",
+        "<details><summary>2 topics will have other settings at STOPPED</summary>",
+        "<li><b>a, c</b>: retention.ms=1000</li></ul></details>",
     ] {
         assert!(page.contains(words), "{words} in {page}");
     }
