@@ -18,7 +18,7 @@ use tokio_rustls::{TlsAcceptor, TlsConnector, client, server};
 use super::certificate::{CertificateFacts, read_certificates, read_chain};
 use super::store::Chain;
 use super::subject::subject;
-use super::trusted::Trusted;
+use super::trusted::{SelfSigned, Trusted};
 use super::watched::{FileError, Watched};
 use crate::config::{ClientTls, Identity, Location, SecretSource, ServerTls};
 
@@ -124,6 +124,7 @@ fn certificate_message(verdict: &Verdict) -> String {
             }
         ),
         Verdict::Revoked => "has been revoked".to_owned(),
+        Verdict::Other(other) if other.0.is::<SelfSigned>() => other.to_string(),
         other => format!("is not valid: {other}"),
     }
 }

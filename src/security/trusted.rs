@@ -6,7 +6,9 @@ use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, Server
 use rustls::client::{WebPkiServerVerifier, verify_server_name};
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::ParsedCertificate;
-use rustls::{CertificateError as Verdict, DigitallySignedStruct, Error, SignatureScheme};
+use rustls::{
+    CertificateError as Verdict, DigitallySignedStruct, Error, OtherError, SignatureScheme,
+};
 use x509_parser::prelude::{FromDer as _, X509Certificate};
 
 /// The certificates that are accepted.
@@ -18,6 +20,30 @@ pub(super) struct Trusted {
     pub(super) listed: Vec<CertificateDer<'static>>,
     /// `verify_hostname = false`
     pub(super) any_host: bool,
+}
+
+/// A server's certificate that names itself as its issuer, and that `ca_file` does not list.
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "is self-signed and not trusted here: no authority issued it, so ca_file or the trust store must hold this certificate itself. \
+     Get it from the administrator of the server. Its subject is {subject:?}, its SHA-256 fingerprint is {fingerprint}"
+)]
+pub(super) struct SelfSigned {
+    subject: String,
+    /// As keytool and openssl print it.
+    fingerprint: String,
+}
+
+impl SelfSigned {
+    fn of(certificate: &CertificateDer<'_>) -> Option<Self> {
+        let (_, parsed) = X509Certificate::from_der(certificate).ok()?;
+        let digest = ring::digest::digest(&ring::digest::SHA256, certificate);
+        let bytes = digest.as_ref().iter().map(|byte| format!("{byte:02X}"));
+        (parsed.subject().as_raw() == parsed.issuer().as_raw()).then(|| Self {
+            subject: parsed.subject().to_string(),
+            fingerprint: bytes.collect::<Vec<_>>().join(":"),
+        })
+    }
 }
 
 /// Accepts a listed certificate for the host names in it, while it is valid.
@@ -68,6 +94,13 @@ impl ServerCertVerifier for Trusted {
             )
         };
         match verdict {
+            // A certificate that is marked as an authority's is refused with `Other`.
+            Err(Error::InvalidCertificate(why @ (Verdict::UnknownIssuer | Verdict::Other(_)))) => {
+                let own = SelfSigned::of(end_entity).filter(|_| !self.listed.contains(end_entity));
+                Err(own
+                    .map_or(why, |own| Verdict::Other(OtherError(Arc::new(own))))
+                    .into())
+            }
             // The host name is checked last, so everything else about the certificate is valid here.
             Err(Error::InvalidCertificate(
                 Verdict::NotValidForName | Verdict::NotValidForNameContext { .. },
