@@ -2,12 +2,12 @@
 
 use std::sync::Arc;
 
-use crate::config::NamePatterns;
+use crate::config::{NamePatterns, split_list};
 use crate::wire::mirror_rpc::ALL_TOPICS;
 
 /// Checks the value of one `--topics`.
 pub(super) fn topic_list(text: &str) -> Result<String, String> {
-    for part in parts(text) {
+    for part in split_list(text) {
         if part.is_empty() {
             return Err("an empty name".to_owned());
         }
@@ -16,20 +16,6 @@ pub(super) fn topic_list(text: &str) -> Result<String, String> {
         }
     }
     Ok(text.to_owned())
-}
-
-/// The names and patterns of a list. A comma in braces or brackets belongs to its pattern.
-fn parts(text: &str) -> impl Iterator<Item = &str> {
-    let mut inside = None;
-    text.split(move |c: char| {
-        match (inside, c) {
-            (None, '{') => inside = Some('}'),
-            (None, '[') => inside = Some(']'),
-            (Some(end), c) if end == c => inside = None,
-            _ => {}
-        }
-        inside.is_none() && c == ','
-    })
 }
 
 /// In a name, a dot is only a dot: `stop --topics orders.eu` must not stop `orders-eu`.
@@ -55,7 +41,7 @@ pub(super) struct Selection {
 impl Selection {
     pub(super) fn new(topics: &[String], all: bool) -> Self {
         let mut selection = Self::default();
-        for text in topics.iter().flat_map(|list| parts(list)) {
+        for text in topics.iter().flat_map(|list| split_list(list)) {
             if is_name(text) {
                 selection.names.push(Arc::from(text));
             } else {
@@ -129,10 +115,11 @@ mod tests {
     fn commas_separate_names_but_not_the_numbers_of_a_pattern() {
         for (text, wanted) in [
             ("a,b.c", &["a", "b.c"][..]),
+            ("a, b ", &["a", "b"]),
             ("x{1,3},y", &["x{1,3}", "y"]),
             ("[,a]+", &["[,a]+"]),
         ] {
-            assert_eq!(parts(text).collect::<Vec<_>>(), wanted);
+            assert_eq!(split_list(text).collect::<Vec<_>>(), wanted);
             assert!(topic_list(text).is_ok(), "{text}");
         }
     }

@@ -11,6 +11,9 @@ use std::time::Duration;
 use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 
+use super::lists::split_list;
+use super::variables::variable_remedy;
+
 /// One error of a configuration file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ConfigError {
@@ -160,6 +163,18 @@ pub(super) struct Text {
     pub(super) at: usize,
 }
 
+impl Text {
+    /// The parts that are not empty, at the place of the whole text.
+    fn parts<'p>(&self, parts: impl Iterator<Item = &'p str>) -> Vec<Self> {
+        let parts = parts.filter(|part| !part.is_empty());
+        let parts = parts.map(|part| Self {
+            text: part.to_owned(),
+            at: self.at,
+        });
+        parts.collect()
+    }
+}
+
 /// A table of the document. The table can be missing.
 #[derive(Debug)]
 pub(super) struct Section<'d> {
@@ -265,6 +280,31 @@ impl<'d> Section<'d> {
             .is_some_and(|array| array.is_empty())
     }
 
+    /// The value of `key`, if it is one text.
+    fn one_text(&self, key: &'static str) -> Option<Text> {
+        let value = self.value(key)?;
+        Some(Text {
+            text: value.get_ref().as_str()?.to_owned(),
+            at: value.span().start,
+        })
+    }
+
+    /// A program and its arguments: a list of texts, or one text with spaces between the words.
+    pub(super) fn words(&self, key: &'static str) -> Vec<Text> {
+        let Some(one) = self.one_text(key) else {
+            return self.texts(key, &[]);
+        };
+        if one
+            .text
+            .contains(['"', '\'', '\\', '|', '<', '>', ';', '&', '`', '$'])
+        {
+            let message = "has characters of a shell, but no shell runs it, allowed: a list with one text for each word, such as \
+                           [\"sh\", \"-c\", \"a | b\"]";
+            self.report(key, one.at, message);
+        }
+        one.parts(one.text.split_whitespace())
+    }
+
     /// The text of `key`, or `default`.
     pub(super) fn text(&self, key: &'static str, default: &str) -> Text {
         self.optional_text(key).unwrap_or_else(|| Text {
@@ -295,8 +335,11 @@ impl<'d> Section<'d> {
         self.optional_text(key)
     }
 
-    /// The list of texts `key`, or `default`.
+    /// The list of texts `key`, or `default`. One text is a list with commas.
     pub(super) fn texts(&self, key: &'static str, default: &[&str]) -> Vec<Text> {
+        if let Some(one) = self.one_text(key) {
+            return one.parts(split_list(&one.text));
+        }
         let Some(value) = self.value(key) else {
             return default
                 .iter()
@@ -326,13 +369,14 @@ impl<'d> Section<'d> {
     /// The list of texts of the required `key`. It must not be empty.
     pub(super) fn required_texts(&self, key: &'static str, example: &str) -> Vec<Text> {
         self.require(key, example);
-        if self.is_empty_list(key) {
+        let texts = self.texts(key, &[]);
+        if self.is_empty_list(key) || (texts.is_empty() && self.one_text(key).is_some()) {
             self.report_at_value(
                 key,
                 &format!("is an empty list, allowed: at least one entry, such as {example}"),
             );
         }
-        self.texts(key, &[])
+        texts
     }
 
     /// True or false, or `default`.
@@ -415,7 +459,13 @@ impl<'d> Section<'d> {
 
     /// Records a fault of `key` at byte `at`.
     pub(super) fn report(&self, key: &str, at: usize, message: &str) {
-        self.document.report(at, self.key(key), message.to_owned());
+        let span = self.lookup(key).map(Spanned::span);
+        let written = span.and_then(|span| self.document.text.get(span));
+        let message = match written.and_then(|written| variable_remedy(key, written)) {
+            Some(remedy) => format!("{message}; truemirror does not replace ${{...}}: {remedy}"),
+            None => message.to_owned(),
+        };
+        self.document.report(at, self.key(key), message);
     }
 
     /// Records a fault of `key` at its value, or at the table if the default causes the fault.

@@ -7,18 +7,19 @@ use tracing_subscriber::EnvFilter;
 
 use super::document::{Section, Text};
 use super::security::{path, read_security, read_server_tls, secret};
+use super::servers::read_servers;
 use super::takeover::read_takeover;
 use super::{
     Acks, AclFilter, Append, Config, Connection, Destination, Fetch, Fill, Group, Groups, Http,
     Limits, Listener, Log, LogFormat, Mirror, NameFilter, NamePatterns, OnUnselected, Policy,
-    Quotas, Source, State, Topics, Verify, read_address, read_advertised,
+    Quotas, Source, State, Topics, Verify, read_advertised,
 };
-use crate::domain::address::Address;
 use crate::domain::failback::recreate::OnDivergence;
 use crate::domain::partition::retry::RetryPolicy;
 use crate::domain::records::align::OnGap;
 use crate::domain::topics::read_only::ReadOnlyPolicy;
 
+const SERVERS: &str = "bootstrap_servers";
 const SERVERS_EXAMPLE: &str = "[\"kafka-1.example.org:9092\"]";
 
 /// Configs that depend on the cluster.
@@ -99,9 +100,10 @@ fn read_destination(section: &Section<'_>) -> Destination {
         0..=i32::MAX,
         "the node.id of a broker, a whole number from 0",
     );
+    let security = section.read("security", read_security);
     Destination {
         broker_id: Some(broker_id).filter(|id| *id >= 0),
-        bootstrap_servers: read_servers(section)
+        bootstrap_servers: read_servers(section, SERVERS, SERVERS_EXAMPLE, &security)
             .into_iter()
             .map(|(server, _)| server)
             .collect(),
@@ -111,7 +113,7 @@ fn read_destination(section: &Section<'_>) -> Destination {
             connect_timeout: section.duration("connect_timeout", Duration::from_secs(10)),
             socket_buffer_bytes: u32::try_from(section.size("socket_buffer", -1)).ok(),
         },
-        security: section.read("security", read_security),
+        security,
         takeover: section.read("takeover", read_takeover),
     }
 }
@@ -306,7 +308,7 @@ fn read_mirror(section: &Section<'_>, destination: &Destination, earlier: &[Mirr
 const LONGEST_NAME: usize = 249;
 
 /// The rule of topic names (Kafka's `Topic.validate`).
-fn is_topic_name(text: &str) -> bool {
+pub(crate) fn is_topic_name(text: &str) -> bool {
     let plain = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '_' | '-');
     (1..=LONGEST_NAME).contains(&text.len())
         && !matches!(text, "." | "..")
@@ -332,38 +334,22 @@ fn check_name(section: &Section<'_>, name: &Text, earlier: &[Mirror]) {
 }
 
 fn read_source(section: &Section<'_>, destination: &Destination) -> Source {
-    let servers = read_servers(section);
+    let security = section.read("security", read_security);
+    let servers = read_servers(section, SERVERS, SERVERS_EXAMPLE, &security);
     for (server, at) in &servers {
         if destination.bootstrap_servers.contains(server) {
             let message = format!(
                 "{server} is also a bootstrap server of [destination], allowed: another cluster, because the copy has the same topic \
                  names"
             );
-            section.report("bootstrap_servers", *at, &message);
+            section.report(SERVERS, *at, &message);
         }
     }
     Source {
         bootstrap_servers: servers.into_iter().map(|(server, _)| server).collect(),
         cluster_id: section.optional_text("cluster_id").map(|found| found.text),
-        security: section.read("security", read_security),
+        security,
     }
-}
-
-fn read_servers(section: &Section<'_>) -> Vec<(Address, usize)> {
-    const KEY: &str = "bootstrap_servers";
-    let mut servers = Vec::new();
-    for text in section.required_texts(KEY, SERVERS_EXAMPLE) {
-        match read_address(&text.text) {
-            Ok(server) => servers.push((server, text.at)),
-            Err(error) if text.text.contains(',') => {
-                let servers: Vec<&str> = text.text.split(',').map(str::trim).collect();
-                let message = format!("{error}; write each server as a separate text: {servers:?}");
-                section.report(KEY, text.at, &message);
-            }
-            Err(error) => section.report(KEY, text.at, &error.to_string()),
-        }
-    }
-    servers
 }
 
 fn read_topics(section: &Section<'_>) -> Topics {

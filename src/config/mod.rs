@@ -11,12 +11,15 @@ mod document;
 mod filter;
 mod jaas;
 mod keys;
+mod lists;
 mod location;
 mod placeholders;
 mod properties;
 mod security;
+mod servers;
 mod takeover;
 mod text;
+mod variables;
 
 use std::fmt;
 use std::fs::File;
@@ -33,14 +36,18 @@ pub use self::cloud::{AwsLogin, CloudProvider};
 pub use self::document::{ConfigError, ConfigErrors};
 use self::document::{Document, Section};
 pub use self::filter::{NameFilter, NamePatterns};
+pub(crate) use self::keys::is_topic_name;
+pub(crate) use self::lists::split_list;
 pub(crate) use self::location::Location;
 pub(crate) use self::properties::{Properties, read_limited};
 pub use self::security::{
     ClientTls, Identity, Login, Oauth, OauthClient, Sasl, SecretSource, Security, ServerTls,
     TokenOrigin,
 };
+pub(crate) use self::servers::{Server, split_servers};
 pub use self::takeover::Takeover;
 pub(crate) use self::text::decode;
+pub(crate) use self::variables::variable_remedy;
 use crate::domain::address::Address;
 use crate::domain::failback::recreate::OnDivergence;
 use crate::domain::partition::retry::RetryPolicy;

@@ -322,7 +322,7 @@ fn read_fetched_token(section: &Section<'_>) -> Option<TokenOrigin> {
         "oauth_provider",
     ];
     let file = path(section, "oauth_token_file");
-    let command = section.texts("oauth_token_command", &[]);
+    let command = section.words("oauth_token_command");
     let mut there = ORIGINS.into_iter().filter(|key| section.has(key));
     if let (Some(first), Some(second)) = (there.next(), there.next()) {
         let message = format!("{first} is also set, allowed: only one origin of tokens");

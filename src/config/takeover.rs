@@ -3,8 +3,9 @@
 use std::net::SocketAddr;
 
 use super::document::Section;
+use super::read_advertised;
 use super::security::{Login, Security, ServerTls, read_security, read_server_tls, secret};
-use super::{read_address, read_advertised};
+use super::servers::read_servers;
 use crate::domain::address::Address;
 
 /// `[destination.takeover]`
@@ -36,13 +37,12 @@ pub(super) fn read_takeover(section: &Section<'_>) -> Option<Takeover> {
     if !section.is_there() {
         return None;
     }
-    let mut controllers = Vec::new();
-    for text in section.required_texts("controllers", "[\"controller-1.example.org:9093\"]") {
-        match read_address(&text.text) {
-            Ok(controller) => controllers.push(controller),
-            Err(error) => section.report("controllers", text.at, &error.to_string()),
-        }
-    }
+    let example = "[\"controller-1.example.org:9093\"]";
+    let controllers = read_servers(section, "controllers", example, &security);
+    let controllers = controllers
+        .into_iter()
+        .map(|(address, _)| address)
+        .collect();
     section.require("broker_id", "900");
     let broker_id = section.integer("broker_id", 0, 0..=i32::MAX, BROKER_ID);
     let bind = section.required_text("bind", BIND).map(|text| {

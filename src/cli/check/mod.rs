@@ -7,6 +7,7 @@ mod divergence;
 mod grants;
 mod group;
 mod groups;
+mod literals;
 mod ports;
 mod prefix;
 mod read_only;
@@ -41,6 +42,7 @@ pub async fn check_with(config: &Config, flags: &GrantFlags) -> Findings {
     let mut report = CheckReport::default();
     let mirrors = config.mirrors.len();
     report.ok("configuration", "all", format!("mirrors: {mirrors}"));
+    literals::check(config, &mut report);
     ports::check(config, &mut report);
     let destination = connect(Endpoint::destination(config), "destination", &mut report).await;
     let mut states = ReadModel::default();

@@ -44,10 +44,65 @@ fn with(from: &str, to: &str) -> String {
 }
 
 #[test]
-fn servers_in_one_text_get_a_hint() {
-    let found = faults(&with("d:9092", "a:1,b:2"));
-    let hint = r#"write each server as a separate text: ["a:1", "b:2"]"#;
-    assert!(found.iter().any(|line| line.ends_with(hint)), "{found:?}");
+fn servers_and_lists_are_read_as_kafka_users_type_them() {
+    let parsed = |from: &str, to: &str| Config::parse("f", &with(from, to)).unwrap();
+    let (servers, topics) = (r#"["d:9092"]"#, r#"include = ["t"]"#);
+    for typed in [
+        r#""a:1,[::1]:2""#,
+        r#"" a:1 , [::1]:2, ""#,
+        r#""a:1 [::1]:2""#,
+        r#""PLAINTEXT://a:1,plaintext://[::1]:2""#,
+        r#"["a:1,[::1]:2"]"#,
+    ] {
+        let wanted = parsed(servers, r#"["a:1", "[::1]:2"]"#);
+        assert_eq!(parsed(servers, typed), wanted, "{typed}");
+    }
+    let command = |value: &str| {
+        format!(
+            "{topics}\n[mirror.source.security]\nprotocol = 'SASL_SSL'\nsasl_mechanism = 'OAUTHBEARER'\noauth_token_command = {value}"
+        )
+    };
+    for (typed, wanted) in [
+        ("include = 'a, b{1,2}'", "include = ['a', 'b{1,2}']"),
+        (
+            "include = 'a'\nexclude = ''",
+            "include = ['a']\nexclude = []",
+        ),
+        (
+            &command("'token  --for a,b'"),
+            &command("['token', '--for', 'a,b']"),
+        ),
+    ] {
+        assert_eq!(parsed(topics, typed), parsed(topics, wanted), "{typed}");
+    }
+    for (from, typed, wanted) in [
+        (
+            servers,
+            "'SASL_SSL://d:9092'",
+            "SASL_SSL:// in front of d:9092 contradicts the protocol PLAINTEXT of the security table",
+        ),
+        (servers, "'a:1,b'", "found \"b\", allowed: host:port"),
+        (servers, "[' ']", "found \" \", allowed: host:port"),
+        (servers, "''", "is an empty list"),
+        (
+            servers,
+            "'${BROKERS}'",
+            "does not replace ${...}: write the value itself",
+        ),
+        (topics, "include = ' , '", "is an empty list"),
+        (topics, &command("'a | b'"), "no shell runs it"),
+        (
+            topics,
+            &command("'a'\npassword = '${P}'"),
+            "set password_env to the name",
+        ),
+    ] {
+        let found = faults(&with(from, typed));
+        assert!(
+            matches!(&*found, [one] if one.contains(wanted)),
+            "{found:?}"
+        );
+    }
 }
 
 #[test]

@@ -1,0 +1,212 @@
+//! Warns of texts in the configuration that truemirror takes literally: `${NAME}`, and commas in one entry of a list. Must not read
+//! files.
+
+use std::path::Path;
+
+use super::report::CheckReport;
+use crate::config::{
+    Config, Identity, Mirror, Sasl, SecretSource, Security, ServerTls, TokenOrigin, split_list,
+    variable_remedy,
+};
+
+const CHECK: &str = "configuration";
+
+/// Adds a row for each such text.
+pub(super) fn check(config: &Config, report: &mut CheckReport) {
+    let (destination, listener, group) = (&config.destination, &config.listener, &config.group);
+    let mut rows = Rows {
+        side: "all",
+        report,
+    };
+    rows.text(
+        "destination",
+        "client_id",
+        &destination.connection.client_id,
+    );
+    rows.security("destination.security", &destination.security);
+    if let Some(takeover) = &destination.takeover {
+        rows.security("destination.takeover.security", &takeover.security);
+        rows.server_tls("destination.takeover.tls", takeover.tls.as_ref());
+        if let Some(login) = &takeover.sasl {
+            rows.text("destination.takeover.sasl", "username", &login.username);
+            rows.secret("destination.takeover.sasl", "password", &login.password);
+        }
+    }
+    rows.server_tls("listener.tls", listener.tls.as_ref());
+    rows.path(
+        "listener.sasl",
+        "users_file",
+        listener.users_file.as_deref(),
+    );
+    rows.server_tls("http.tls", config.http.tls.as_ref());
+    if let Some(token) = &config.http.token {
+        rows.secret("http", "token", token);
+    }
+    rows.text("group", "id", &group.id);
+    rows.text(
+        "group",
+        "member_id",
+        group.member_id.as_deref().unwrap_or_default(),
+    );
+    rows.security("peers.security", &config.peers);
+    for mirror in &config.mirrors {
+        let source = &mirror.source;
+        rows.side = &mirror.name;
+        rows.text(
+            "mirror.source",
+            "cluster_id",
+            source.cluster_id.as_deref().unwrap_or_default(),
+        );
+        rows.security("mirror.source.security", &source.security);
+        rows.commas(mirror);
+    }
+}
+
+/// Adds the rows of one mirror, or of the other tables.
+struct Rows<'a> {
+    side: &'a str,
+    report: &'a mut CheckReport,
+}
+
+impl Rows<'_> {
+    /// The row does not show the value: a secret can stand there by mistake.
+    fn text(&mut self, table: &str, key: &str, value: &str) {
+        if let Some(remedy) = variable_remedy(key, value) {
+            let found = format!("{table}.{key} has ${{...}}, which truemirror does not replace");
+            self.report.warn(CHECK, self.side, found, remedy);
+        }
+    }
+
+    fn path(&mut self, table: &str, key: &str, path: Option<&Path>) {
+        if let Some(path) = path {
+            self.text(table, key, &path.to_string_lossy());
+        }
+    }
+
+    fn secret(&mut self, table: &str, stem: &str, source: &SecretSource) {
+        self.path(table, &format!("{stem}_file"), source.file());
+        if let SecretSource::Env(name) = source {
+            self.text(table, &format!("{stem}_env"), name);
+        }
+    }
+
+    fn identity(&mut self, table: &str, identity: &Identity) {
+        self.path(table, "cert_file", Some(&identity.cert_file));
+        self.path(table, "key_file", Some(&identity.key_file));
+        if let Some(password) = &identity.key_password {
+            self.secret(table, "key_password", password);
+        }
+    }
+
+    fn server_tls(&mut self, table: &str, tls: Option<&ServerTls>) {
+        if let Some(tls) = tls {
+            self.identity(table, &tls.identity);
+            self.path(table, "client_ca_file", tls.client_ca_file.as_deref());
+        }
+    }
+
+    fn security(&mut self, table: &str, security: &Security) {
+        if let Some(tls) = &security.tls {
+            self.path(table, "ca_file", tls.ca_file.as_deref());
+            if let Some(identity) = &tls.identity {
+                self.identity(table, identity);
+            }
+        }
+        let sasl = security.sasl.as_ref();
+        if let Some(Sasl::Plain(login) | Sasl::ScramSha256(login) | Sasl::ScramSha512(login)) = sasl
+        {
+            self.text(table, "username", &login.username);
+            self.secret(table, "password", &login.password);
+        }
+        let Some(Sasl::OauthBearer(oauth)) = sasl else {
+            return;
+        };
+        for (_, value) in &oauth.extensions {
+            self.text(table, "oauth_extensions", value);
+        }
+        if let TokenOrigin::Endpoint(client) = &oauth.token {
+            self.text(table, "oauth_token_url", &client.token_url);
+            self.text(table, "oauth_client_id", &client.client_id);
+            self.secret(table, "oauth_client_secret", &client.client_secret);
+            self.text(
+                table,
+                "oauth_scope",
+                client.scope.as_deref().unwrap_or_default(),
+            );
+            self.path(table, "oauth_ca_file", client.ca_file.as_deref());
+        }
+        if let TokenOrigin::File(path) = &oauth.token {
+            self.path(table, "oauth_token_file", Some(path));
+        }
+        // A shell replaces the variables behind its -c.
+        if let TokenOrigin::Command(words) = &oauth.token {
+            let before_script = words.iter().take_while(|word| *word != "-c");
+            for word in before_script {
+                self.text(table, "oauth_token_command", word);
+            }
+        }
+    }
+
+    fn commas(&mut self, mirror: &Mirror) {
+        let (topics, groups) = (&mirror.topics, &mirror.groups.filter);
+        for (key, patterns) in [
+            ("topics.include", &topics.filter.include),
+            ("topics.exclude", &topics.filter.exclude),
+            ("topics.config_exclude", &topics.config_exclude),
+            ("groups.include", &groups.include),
+            ("groups.exclude", &groups.exclude),
+        ] {
+            for text in patterns.texts() {
+                if split_list(text).nth(1).is_none() {
+                    continue;
+                }
+                let entries = split_list(text).filter(|entry| !entry.is_empty());
+                let entries: Vec<&str> = entries.collect();
+                self.report.warn(
+                    CHECK,
+                    self.side,
+                    format!(
+                        "mirror.{key}: {text:?} is one pattern, and matches only names with a comma"
+                    ),
+                    format!("write separate entries: {entries:?}; for a comma in a name write [,]"),
+                );
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn variables_and_commas_get_a_warning_with_their_key() {
+        let text = r#"
+[destination]
+bootstrap_servers = "d:9092"
+security = { protocol = "SASL_PLAINTEXT", username = "$ConnectionString", password_file = "${SECRET}" }
+
+[[mirror]]
+name = "m"
+source.bootstrap_servers = "s:9092"
+source.security = { protocol = "SASL_SSL", sasl_mechanism = "OAUTHBEARER", oauth_token_command = ["sh", "-c", "echo ${T}"] }
+topics.include = ["orders,payments", "x{1,3}"]
+groups.include = "a,b"
+"#;
+        let mut report = CheckReport::default();
+        check(&Config::parse("f", text).unwrap(), &mut report);
+        let rows = report.rows.iter();
+        let rows: Vec<_> = rows.map(|row| (&*row.found, &*row.what_to_do)).collect();
+        let wanted = [
+            (
+                "destination.security.password_file has ${...}, which truemirror does not replace",
+                "set password_env to the name of the variable, without ${}",
+            ),
+            (
+                "mirror.topics.include: \"orders,payments\" is one pattern, and matches only names with a comma",
+                "write separate entries: [\"orders\", \"payments\"]; for a comma in a name write [,]",
+            ),
+        ];
+        assert_eq!(rows, wanted);
+    }
+}

@@ -1,0 +1,68 @@
+//! Lists of servers as Kafka users type them: with commas or spaces, and with a protocol in front. Must not resolve names.
+
+use super::document::Section;
+use super::security::Security;
+use super::{HostPortError, read_address};
+use crate::domain::address::Address;
+
+const PROTOCOLS: [&str; 4] = ["PLAINTEXT", "SSL", "SASL_PLAINTEXT", "SASL_SSL"];
+
+/// An entry of a list of servers.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Server {
+    pub(crate) address: Address,
+    /// The security protocol in front of `://`.
+    pub(crate) scheme: Option<&'static str>,
+}
+
+/// The servers in one text. A text without any server is an error.
+pub(crate) fn split_servers(text: &str) -> Vec<Result<Server, HostPortError>> {
+    let entries = text.split(|c: char| c == ',' || c.is_whitespace());
+    let entries = entries.filter(|entry| !entry.is_empty());
+    let mut servers: Vec<_> = entries.map(server).collect();
+    if servers.is_empty() {
+        servers.push(server(text));
+    }
+    servers
+}
+
+fn server(text: &str) -> Result<Server, HostPortError> {
+    let with_scheme = text.split_once("://").and_then(|(scheme, rest)| {
+        let mut known = PROTOCOLS.into_iter();
+        Some((known.find(|name| name.eq_ignore_ascii_case(scheme))?, rest))
+    });
+    let (scheme, rest) = with_scheme.unzip();
+    let address = read_address(rest.unwrap_or(text)).map_err(|_| HostPortError {
+        found: text.to_owned(),
+    })?;
+    Ok(Server { address, scheme })
+}
+
+/// The servers of the required `key`, with their places in the file. `security` is the table for connections to them.
+pub(super) fn read_servers(
+    section: &Section<'_>,
+    key: &'static str,
+    example: &str,
+    security: &Security,
+) -> Vec<(Address, usize)> {
+    let protocol = security.protocol();
+    let mut servers = Vec::new();
+    for text in section.required_texts(key, example) {
+        for found in split_servers(&text.text) {
+            match found {
+                Ok(Server { address, scheme }) => {
+                    if let Some(scheme) = scheme.filter(|scheme| *scheme != protocol) {
+                        let message = format!(
+                            "{scheme}:// in front of {address} contradicts the protocol {protocol} of the security table, allowed: \
+                             remove {scheme}://, or set protocol = \"{scheme}\" there"
+                        );
+                        section.report(key, text.at, &message);
+                    }
+                    servers.push((address, text.at));
+                }
+                Err(error) => section.report(key, text.at, &error.to_string()),
+            }
+        }
+    }
+    servers
+}

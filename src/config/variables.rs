@@ -1,0 +1,51 @@
+//! Explains `${NAME}` in a value, which truemirror does not replace. Must not read the environment.
+
+/// The key to use instead, if the value of `key` has `${NAME}`. `key` is the name without its tables.
+pub(crate) fn variable_remedy(key: &str, value: &str) -> Option<String> {
+    let (_, rest) = value.split_once("${")?;
+    rest.contains('}').then_some(())?;
+    let secrets = ["password", "key_password", "oauth_client_secret", "token"];
+    let stem = key.trim_end_matches("_file").trim_end_matches("_env");
+    Some(match key {
+        _ if secrets.contains(&stem) => {
+            format!("set {stem}_env to the name of the variable, without ${{}}")
+        }
+        "username" => {
+            "write the name itself, or use properties_file, in which ${env:NAME} is replaced"
+                .to_owned()
+        }
+        "broker_id" => "remove the key, and set the variable TRUEMIRROR_BROKER_ID".to_owned(),
+        "member_id" => {
+            "remove the key, and set the variable TRUEMIRROR_BROKER_ID or rely on the host name"
+                .to_owned()
+        }
+        "level" => "remove the key, and set the variable RUST_LOG".to_owned(),
+        _ => "write the value itself, or fill in the file before the start, such as with envsubst"
+            .to_owned(),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_variable_leads_to_the_key_that_takes_it() {
+        for (key, value, wanted) in [
+            ("password_file", "${P}", Some("set password_env ")),
+            ("password_env", "${P}", Some("set password_env ")),
+            ("key_password_file", "/${P}", Some("set key_password_env ")),
+            ("token_file", "${P}", Some("set token_env ")),
+            ("username", "${U}", Some("properties_file")),
+            ("broker_id", "${ID}", Some("TRUEMIRROR_BROKER_ID")),
+            ("ca_file", "${HOME}/ca.pem", Some("write the value itself")),
+            ("username", "$ConnectionString", None),
+            ("client_id", "a}${b", None),
+        ] {
+            match (variable_remedy(key, value), wanted) {
+                (Some(found), Some(wanted)) => assert!(found.contains(wanted), "{found}"),
+                (found, wanted) => assert_eq!(found.as_deref(), wanted, "{key}"),
+            }
+        }
+    }
+}
