@@ -73,7 +73,8 @@ fn run(args: &ConfigArgs) -> Result<u8, u8> {
 fn init(args: &InitArgs) -> Result<u8, u8> {
     start_logging(&errors_only()).map_err(failed)?;
     let runtime = runtime()?;
-    match runtime.block_on(cli::init::init(args)) {
+    let flags = cli::init::InitFlags::of(std::env::args_os());
+    match runtime.block_on(cli::init::init_with(args, &flags)) {
         Ok(None) => Ok(exit::DONE),
         Ok(Some(config)) => report(&config, &runtime, &GrantFlags::default(), false),
         Err(reason) if reason.is_usage() => Err(fail(exit::USAGE, reason)),

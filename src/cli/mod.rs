@@ -228,6 +228,7 @@ Exit codes:
 const INIT_HELP: &str = "\
 Examples:
   truemirror init --config truemirror.toml
+  truemirror init --config truemirror.toml --from mm2.properties
   truemirror init --source kafka.eu.example.org:9092 --destination kafka.us.example.org:9092
   truemirror init --source kafka.eu.example.org:9093 --source-security username=truemirror \\
     --source-security password_file=/etc/truemirror/eu-password --destination kafka.us.example.org:9092 \\

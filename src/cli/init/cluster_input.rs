@@ -1,53 +1,79 @@
-//! Detects the security protocol of one cluster, and prompts for missing settings. Must send no other request than Metadata.
+//! Detects the security protocol of one cluster, and prompts for missing settings. Must not change the cluster.
 
 use std::sync::Arc;
 use std::time::Duration;
 
+use super::arguments::Servers;
 use super::files::Files;
 use super::missing::Missing;
 use super::prompt::Prompt;
 use super::security::{Keys, MissingSetting, missing_setting};
 use super::text::Detected;
 use super::{InitError, print};
-use crate::config::Security;
+use crate::config::{ConfigErrors, Security};
 use crate::domain::address::{Address, BadAddress};
 use crate::domain::error_chain::chain;
-use crate::kafka::cluster::{Cluster, ClusterError, ClusterOptions, Metadata, Side, Topics};
+use crate::kafka::acls::describe_acls;
+use crate::kafka::cluster::{Cluster, ClusterError, ClusterOptions, Lane, Metadata, Side, Topics};
 use crate::kafka::dial::Secured;
+use crate::wire::error_code::ErrorCode;
 
-/// Time limit of a request for a token.
-const TOKEN_LIMIT: Duration = Duration::from_secs(10);
+/// Time limit of a request for a token or for ACLs.
+const LIMIT: Duration = Duration::from_secs(10);
+
+/// The settings of one cluster before any prompt.
+#[derive(Debug, Default)]
+pub(super) struct Given {
+    pub(super) servers: Servers,
+    pub(super) keys: Keys,
+}
+
+/// The argument with the addresses of a cluster.
+pub(super) const fn flag(side: Side) -> &'static str {
+    match side {
+        Side::Source => "--source",
+        Side::Destination => "--destination",
+    }
+}
 
 /// Detects the security protocol of the cluster, and prompts for each missing key. `like` has the defaults of the prompts.
 pub(super) async fn detect(
     side: Side,
-    servers: &[Address],
-    keys: &[(String, String)],
+    given: &Given,
     like: &Keys,
     prompt: Option<&Prompt>,
     files: &mut Files,
 ) -> Result<Detected, InitError> {
-    let (mut servers, mut keys) = (servers.to_vec(), Keys::new(keys));
-    let (flag, question) = match side {
-        Side::Source => ("--source", "Source, the cluster to copy from"),
-        Side::Destination => ("--destination", "Destination, the cluster to copy to"),
+    let flag = flag(side);
+    let question = match side {
+        Side::Source => "Source, the cluster to copy from",
+        Side::Destination => "Destination, the cluster to copy to",
     };
     let question = format!("{question} (host:port, more with commas)");
     let security_flag = format!("{flag}-security");
-    if servers.is_empty() {
+    let (mut servers, mut keys) = if given.servers.addresses.is_empty() {
         let prompt = prompt.ok_or(InitError::Missing { flag })?;
-        servers = prompt.read(&question, None, addresses)?;
-    }
+        prompt.read(&question, None, |answer| typed(answer, &given.keys))?
+    } else {
+        let keys = given.keys.with_schemes(&given.servers.schemes);
+        let keys = keys.map_err(|reason| InitError::Usage(format!("{flag}: {reason}")))?;
+        (given.servers.addresses.clone(), keys)
+    };
     // The error of the first try, while TLS is a guess.
     let mut before_tls = None;
     loop {
-        let security = keys.security(&security_flag)?;
+        let security = keys
+            .security(&security_flag)
+            .map_err(|errors| unusable(side, &keys, errors))?;
         let error = match metadata(side, &servers, &security).await? {
-            Ok(metadata) => {
+            Ok((metadata, may_hide_topics)) => {
                 let found = Detected {
                     servers,
                     keys,
                     metadata,
+                    protocol: security.protocol(),
+                    principal: security.principal(),
+                    may_hide_topics,
                 };
                 print(&format!("{side}: {}\n", found.summary()))?;
                 return Ok(found);
@@ -90,6 +116,10 @@ pub(super) async fn detect(
             ),
             (error, None) => chain(&error).to_string(),
         };
+        let reason = match keys.properties_file() {
+            Some(file) => format!("{reason}; the security settings of the {side} are in {file}"),
+            None => reason,
+        };
         let Some(prompt) = prompt else {
             let remedy =
                 missing_setting.map(|missing_setting| missing_setting.remedy(&security_flag));
@@ -101,7 +131,11 @@ pub(super) async fn detect(
         };
         prompt.show(&format!("  {reason}"))?;
         match missing_setting {
-            None => servers = prompt.read(&question, Some(&listed(&servers)), addresses)?,
+            None => {
+                let known = listed(&servers);
+                (servers, keys) =
+                    prompt.read(&question, Some(&known), |answer| typed(answer, &keys))?;
+            }
             Some(missing_setting) => {
                 let mut missing = Missing {
                     side,
@@ -116,26 +150,49 @@ pub(super) async fn detect(
     }
 }
 
-/// Reads the brokers and topics of the cluster.
+/// Reads the brokers and topics of the cluster, and finds out if an authorizer may hide topics.
 async fn metadata(
     side: Side,
     servers: &[Address],
     security: &Security,
-) -> Result<Result<Arc<Metadata>, ClusterError>, BadAddress> {
+) -> Result<Result<(Arc<Metadata>, bool), ClusterError>, BadAddress> {
     let servers = servers.iter().map(Address::to_string).collect();
     let cluster = Cluster::new(ClusterOptions {
-        secured: Secured::for_command(security, &side.to_string(), TOKEN_LIMIT),
+        secured: Secured::for_command(security, &side.to_string(), LIMIT),
         ..ClusterOptions::new(side, servers)
     })?;
-    let answer = cluster.refresh(Topics::All).await;
+    let answer = match cluster.refresh(Topics::All).await {
+        Ok(metadata) => Ok((metadata, !lacks_authorizer(&cluster).await)),
+        Err(error) => Err(error),
+    };
     cluster.close().await;
     Ok(answer)
 }
 
-fn addresses(answer: &str) -> Result<Vec<Address>, String> {
-    let parts = answer.split(',').map(str::trim);
-    let parsed: Result<_, BadAddress> = parts.map(str::parse).collect();
-    parsed.map_err(|error| error.to_string())
+/// The faults of a properties file have no place among the arguments.
+fn unusable(side: Side, keys: &Keys, errors: ConfigErrors) -> InitError {
+    if keys.properties_file().is_none() {
+        return errors.into();
+    }
+    let faults = errors.faults.iter();
+    let lines =
+        faults.map(|fault| format!("security of the {side}: {}: {}", fault.key, fault.message));
+    InitError::Import(lines.collect::<Vec<_>>().join("\n"))
+}
+
+/// True if the cluster says that it has no authorizer.
+async fn lacks_authorizer(cluster: &Cluster) -> bool {
+    let Ok(connection) = cluster.any(Lane::Control).await else {
+        return false;
+    };
+    let acls = describe_acls(&connection, LIMIT).await;
+    acls.is_err_and(|error| error.code() == Some(ErrorCode::SECURITY_DISABLED))
+}
+
+/// Typed addresses, and the keys for them.
+fn typed(answer: &str, keys: &Keys) -> Result<(Vec<Address>, Keys), String> {
+    let servers = Servers::parse(answer).map_err(|error| error.to_string())?;
+    Ok((servers.addresses, keys.with_schemes(&servers.schemes)?))
 }
 
 fn listed(servers: &[Address]) -> String {

@@ -2,7 +2,7 @@
 
 use super::files::Files;
 use super::prompt::Prompt;
-use super::security::{Keys, MissingSetting};
+use super::security::{Keys, MECHANISMS, MissingSetting};
 use super::{InitError, may_replace};
 use crate::kafka::cluster::Side;
 
@@ -20,37 +20,56 @@ impl Missing<'_> {
     /// Prompts for the keys that a connection lacks.
     pub(super) fn prompt_for(&mut self, missing_setting: MissingSetting) -> Result<(), InitError> {
         let side = self.side;
-        if matches!(
-            missing_setting,
-            MissingSetting::Authority | MissingSetting::Files
-        ) {
-            let question = format!("File with the authority of the {side}'s certificates (PEM)");
-            self.read("ca_file", &question, None)?;
-        }
-        if matches!(
-            missing_setting,
-            MissingSetting::Certificate | MissingSetting::Files
-        ) {
-            self.read("cert_file", "File with our certificate (PEM)", None)?;
-            let key = self.read("key_file", "File with its key (PEM)", None)?;
-            if std::fs::read_to_string(key).is_ok_and(|text| text.contains("ENCRYPTED")) {
-                let name = format!("{side}-key-password");
-                self.password("key_password_file", "Password of the key", &name)?;
+        match missing_setting {
+            MissingSetting::Tls => self.keys.tls = true,
+            MissingSetting::Authority => {
+                let question =
+                    format!("File with the authority of the {side}'s certificates (PEM)");
+                self.read("ca_file", &question, None)?;
+            }
+            MissingSetting::Certificate => {
+                self.read("cert_file", "File with our certificate (PEM)", None)?;
+                let key = self.read("key_file", "File with its key (PEM)", None)?;
+                if std::fs::read_to_string(key).is_ok_and(|text| text.contains("ENCRYPTED")) {
+                    let name = format!("{side}-key-password");
+                    self.password("key_password_file", "Password of the key", &name)?;
+                }
+            }
+            // The broker has not looked at the user and the password yet.
+            MissingSetting::Mechanism(name) if self.keys.get("username").is_some() => {
+                self.keys.set("sasl_mechanism", name);
+                self.mechanism()?;
+            }
+            MissingSetting::Login | MissingSetting::Mechanism(_) => {
+                self.mechanism()?;
+                let question = format!("User at the {side}");
+                self.read("username", &question, Some("truemirror"))?;
+                self.password("password_file", "Password", &format!("{side}-password"))?;
             }
         }
-        if let MissingSetting::Mechanism(name) = missing_setting {
-            self.keys.set("sasl_mechanism", name);
-        }
-        if matches!(
-            missing_setting,
-            MissingSetting::Login | MissingSetting::Mechanism(_)
-        ) {
-            let question = "SASL mechanism: SCRAM-SHA-512, SCRAM-SHA-256 or PLAIN";
-            self.read("sasl_mechanism", question, Some("SCRAM-SHA-512"))?;
-            let question = format!("User at the {side}");
-            self.read("username", &question, Some("truemirror"))?;
-            self.password("password_file", "Password", &format!("{side}-password"))?;
-        }
+        Ok(())
+    }
+
+    fn mechanism(&mut self) -> Result<(), InitError> {
+        const KEY: &str = "sasl_mechanism";
+        let known = [
+            self.keys.get(KEY),
+            self.like.get(KEY),
+            Some("SCRAM-SHA-512"),
+        ];
+        let known = known
+            .into_iter()
+            .flatten()
+            .find(|name| MECHANISMS.contains(name));
+        let question = "SASL mechanism: SCRAM-SHA-512, SCRAM-SHA-256 or PLAIN";
+        let chosen = self.prompt.read(question, known, |answer| {
+            let mut names = MECHANISMS.into_iter();
+            names.find(|name| name.eq_ignore_ascii_case(answer)).ok_or_else(|| {
+                let flag = format!("--{}-security", self.side);
+                format!("type one of the three names; for another login start init with {flag} properties_file=FILE")
+            })
+        })?;
+        self.keys.set(KEY, chosen);
         Ok(())
     }
 
@@ -90,6 +109,7 @@ impl Missing<'_> {
         })?;
         let stored = format!("  stored in {}", place.display());
         self.prompt.show(&stored)?;
+        self.keys.remove(&key.replace("_file", "_env"));
         self.keys.set(key, &place.to_string_lossy());
         Ok(())
     }

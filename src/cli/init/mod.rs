@@ -1,10 +1,14 @@
 //! `truemirror init`: inspects two clusters and writes the configuration of a mirror between them. Must not change a cluster, nor
 //! replace a file without consent.
 
+mod arguments;
 mod cluster_input;
+mod copies;
 mod files;
 mod missing;
+mod mm2;
 mod prompt;
+mod request;
 mod security;
 mod text;
 
@@ -12,62 +16,23 @@ use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use clap::Args;
-
-use self::cluster_input::detect;
+use self::arguments::Servers;
+pub use self::arguments::{InitArgs, InitFlags};
+use self::cluster_input::{Given, detect};
 use self::files::Files;
 use self::prompt::Prompt;
+use self::request::{Request, request};
 use self::security::Keys;
-use self::text::{configuration, shortened, usual};
-use super::ConfigArgs;
+use self::text::{Detected, Draft, configuration, shortened, usual};
 use super::output::counted;
 use super::selection::{Selection, literal, topic_list};
 use super::stdin::StdinError;
-use crate::config::{Config, ConfigErrors};
-use crate::domain::address::{Address, BadAddress};
+use crate::config::{Config, ConfigErrors, is_topic_name};
+use crate::domain::address::BadAddress;
 use crate::kafka::cluster::{Metadata, Side};
 
 /// The default name of the mirror.
 const USUAL_NAME: &str = "source-to-destination";
-
-/// Arguments of `init`.
-#[derive(Debug, Args)]
-pub struct InitArgs {
-    /// The file to write.
-    #[command(flatten)]
-    pub config: ConfigArgs,
-    /// Brokers of the cluster to copy from, separated by commas
-    #[arg(long, value_name = "HOST:PORT", value_delimiter = ',')]
-    pub source: Vec<Address>,
-    /// Brokers of the cluster to copy to, separated by commas
-    #[arg(long, value_name = "HOST:PORT", value_delimiter = ',')]
-    pub destination: Vec<Address>,
-    /// A key of [mirror.source.security], such as username=truemirror; repeatable
-    #[arg(long, value_name = "KEY=VALUE", value_parser = pair)]
-    pub source_security: Vec<(String, String)>,
-    /// A key of [destination.security]; repeatable
-    #[arg(long, value_name = "KEY=VALUE", value_parser = pair)]
-    pub destination_security: Vec<(String, String)>,
-    /// Topics to mirror: names, or regular expressions for whole names, separated by commas; repeatable. Without it: all that the
-    /// source has now
-    #[arg(long, short, value_name = "LIST", value_parser = topic_list)]
-    pub topics: Vec<String>,
-    /// Name of the mirror, for commands and metrics
-    #[arg(long, short, value_name = "NAME")]
-    pub mirror: Option<String>,
-    /// Replace the configuration file if it exists
-    #[arg(long)]
-    pub force: bool,
-}
-
-fn pair(text: &str) -> Result<(String, String), String> {
-    match text.split_once('=') {
-        Some((key, value)) if !key.is_empty() && !value.is_empty() => {
-            Ok((key.to_owned(), value.to_owned()))
-        }
-        _ => Err("allowed: KEY=VALUE, such as username=truemirror".to_owned()),
-    }
-}
 
 /// Why `init` wrote no configuration.
 #[derive(Debug, thiserror::Error)]
@@ -79,6 +44,12 @@ pub enum InitError {
         /// The argument.
         flag: &'static str,
     },
+    /// Arguments contradict each other.
+    #[error("{0}")]
+    Usage(String),
+    /// A file of MirrorMaker 2 or of a client cannot be used.
+    #[error("{0}")]
+    Import(String),
     /// The file exists.
     #[error("{} exists: to replace it, add --force; to keep it, choose another file with --config", path.display())]
     Exists {
@@ -109,7 +80,7 @@ pub enum InitError {
     },
     /// There is nothing to include.
     #[error(
-        "the source shows no topics: create a topic, grant its user Describe on topics, or name topics of the future with --topics"
+        "the source shows no topics: name the topics with --topics, or include all with --topics '.*'"
     )]
     NoTopics,
     /// The inputs do not make a valid configuration.
@@ -127,17 +98,26 @@ pub enum InitError {
 }
 
 impl InitError {
-    /// True if the command line lacks an argument.
+    /// True if the command line is wrong.
     pub const fn is_usage(&self) -> bool {
-        matches!(self, Self::Missing { .. })
+        matches!(self, Self::Missing { .. } | Self::Usage(_))
     }
+}
+
+/// [`init_with`] without flags.
+///
+/// # Errors
+/// See [`InitError`].
+pub async fn init(args: &InitArgs) -> Result<Option<Config>, InitError> {
+    Box::pin(init_with(args, &InitFlags::default())).await
 }
 
 /// Writes the configuration. Returns it if the operator wants to check it now.
 ///
 /// # Errors
 /// See [`InitError`].
-pub async fn init(args: &InitArgs) -> Result<Option<Config>, InitError> {
+pub async fn init_with(args: &InitArgs, flags: &InitFlags) -> Result<Option<Config>, InitError> {
+    let request = request(args, flags)?;
     let path = args.config.config.as_path();
     let prompt = Prompt::open()?;
     let prompt = prompt.as_ref();
@@ -151,47 +131,117 @@ pub async fn init(args: &InitArgs) -> Result<Option<Config>, InitError> {
     }
     let mut files = Files::beside(path).map_err(refused)?;
 
-    let (servers, keys, like) = (&args.source, &args.source_security, &Keys::default());
-    let source = detect(Side::Source, servers, keys, like, prompt, &mut files).await?;
-    let (servers, keys, like) = (&args.destination, &args.destination_security, &source.keys);
-    let destination = detect(Side::Destination, servers, keys, like, prompt, &mut files).await?;
-    let ids = [&source, &destination].map(|end| end.metadata.cluster_id.clone());
-    if let [Some(one), Some(other)] = ids
-        && one == other
-    {
-        return Err(InitError::SameCluster { id: one });
-    }
-
-    let topics = topics(&args.topics, &source.metadata, prompt)?;
-    let name = match (&args.mirror, prompt) {
-        (Some(name), _) => name.clone(),
-        (None, Some(prompt)) => prompt.read(
-            "Name of the mirror, for commands and metrics",
-            Some(USUAL_NAME),
-            |name| Ok(name.to_owned()),
-        )?,
-        (None, None) => USUAL_NAME.to_owned(),
-    };
-    let text = configuration(&name, &source, &destination, &topics);
+    let (destination, drafts) = Box::pin(complete(&request, prompt, &mut files)).await?;
+    let text = configuration(&destination, &drafts);
     let config = Config::parse(&path.display().to_string(), &text)?;
     files.write_config(&text, exists).map_err(refused)?;
 
-    let filter = config.mirrors.iter().map(|mirror| &mirror.topics.filter);
-    let included = filter.map(|filter| {
-        let names = usual(&source.metadata).into_keys();
-        names.filter(|name| filter.matches(name)).count()
-    });
     let shown = path.display();
-    let topics = counted(included.sum(), "topic");
+    for (mirror, draft) in config.mirrors.iter().zip(&drafts) {
+        let names = usual(&draft.source.metadata).into_keys();
+        let included = names.filter(|name| mirror.topics.filter.matches(name));
+        let topics = counted(included.count(), "topic");
+        print(&format!(
+            "wrote {shown}: mirror {}, {topics}\n",
+            mirror.name
+        ))?;
+    }
+    if let Some(from) = &flags.from {
+        let from = from.display();
+        let notes = request.notes.iter().map(|note| format!("  {note}\n"));
+        let notes = notes.collect::<Vec<_>>().concat();
+        if !notes.is_empty() {
+            print(&format!("not taken from {from}, or different:\n{notes}"))?;
+        }
+        for (mirror, draft) in config.mirrors.iter().zip(&drafts) {
+            copies::report(&config, mirror, draft, &destination).await?;
+        }
+        if drafts
+            .iter()
+            .map(|draft| &draft.source)
+            .chain([&destination])
+            .any(|end| end.keys.properties_file().is_some())
+        {
+            print(&format!(
+                "keep {from}: truemirror reads TLS and logins from it\n"
+            ))?;
+        }
+    }
     print(&format!(
-        "wrote {shown}: mirror {name}, {topics}\n\
-         next:  truemirror check --config {shown}\n       truemirror run --config {shown}\n"
+        "next:  truemirror check --config {shown}\n       truemirror run --config {shown}\n"
     ))?;
     let wants_check = match prompt {
         Some(prompt) => prompt.confirm("Run truemirror check now? It changes nothing.", "yes")?,
         None => false,
     };
     Ok(wants_check.then_some(config))
+}
+
+/// Looks at the clusters, and prompts for all that the request lacks.
+async fn complete(
+    request: &Request,
+    prompt: Option<&Prompt>,
+    files: &mut Files,
+) -> Result<(Detected, Vec<Draft>), InitError> {
+    let mut sources = Vec::new();
+    let mut like = Keys::default();
+    for mirror in &request.mirrors {
+        let source = detect(Side::Source, &mirror.source, &like, prompt, files).await?;
+        if let Some(why) = source.why_no_topics() {
+            print(&format!("  {why}\n"))?;
+        }
+        like = source.keys.clone();
+        sources.push(source);
+    }
+    let mut destination = detect(
+        Side::Destination,
+        &request.destination,
+        &like,
+        prompt,
+        files,
+    )
+    .await?;
+    while let Some(id) = destination.metadata.cluster_id.clone()
+        && sources
+            .iter()
+            .any(|source| source.metadata.cluster_id.as_ref() == Some(&id))
+    {
+        let error = InitError::SameCluster { id };
+        let Some(prompt) = prompt else {
+            return Err(error);
+        };
+        prompt.show(&format!("  {error}"))?;
+        let given = Given {
+            servers: Servers::default(),
+            keys: request.destination.keys.clone(),
+        };
+        destination = detect(Side::Destination, &given, &like, Some(prompt), files).await?;
+    }
+    let mut drafts = Vec::new();
+    for (mirror, source) in request.mirrors.iter().zip(sources) {
+        drafts.push(Draft {
+            topics: topics(&mirror.topics, &source.metadata, prompt)?,
+            name: name(mirror.name.as_deref(), prompt)?,
+            source,
+            settings: mirror.settings.clone(),
+            prefix: mirror.prefix.clone(),
+        });
+    }
+    Ok((destination, drafts))
+}
+
+fn name(given: Option<&str>, prompt: Option<&Prompt>) -> Result<String, StdinError> {
+    let (None, Some(prompt)) = (given, prompt) else {
+        return Ok(given.unwrap_or(USUAL_NAME).to_owned());
+    };
+    let question = "Name of the mirror, for commands and metrics";
+    prompt.read(question, Some(USUAL_NAME), |name| {
+        if is_topic_name(name) {
+            Ok(name.to_owned())
+        } else {
+            Err("allowed: 1 to 249 of the characters a-z A-Z 0-9 . _ -".to_owned())
+        }
+    })
 }
 
 fn may_replace(path: &Path, prompt: Option<&Prompt>) -> Result<(), InitError> {
@@ -211,7 +261,7 @@ fn topics(
     prompt: Option<&Prompt>,
 ) -> Result<Vec<String>, InitError> {
     if !given.is_empty() {
-        return Ok(Selection::new(given, false).included());
+        return Ok(given.to_vec());
     }
     let all: Vec<&str> = usual(source).into_keys().collect();
     let everything = || all.iter().map(|name| literal(name)).collect();
@@ -225,6 +275,8 @@ fn topics(
     let default = (!all.is_empty()).then(|| format!("all {}", all.len()));
     if default.is_some() {
         prompt.show(&format!("  topics of the source: {}", shortened(&all)))?;
+    } else {
+        prompt.show("  .* includes all topics, also those of the future")?;
     }
     let chosen = prompt.read(
         "Topics to mirror: names or regular expressions, separated by commas",
@@ -233,7 +285,7 @@ fn topics(
             if Some(answer) == default.as_deref() {
                 return Ok(everything());
             }
-            let list = topic_list(&answer.replace(", ", ","))?;
+            let list = topic_list(answer)?;
             Ok(Selection::new(&[list], false).included())
         },
     )?;

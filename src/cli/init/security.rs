@@ -7,8 +7,11 @@ use crate::kafka::connect::ConnectError;
 use crate::kafka::errors::LoginError;
 use crate::security::TlsError;
 
-/// Keys whose values stand without quotes: a truth value and lists.
-const NOT_TEXTS: [&str; 3] = ["verify_hostname", "oauth_token_command", "oauth_extensions"];
+/// Keys whose values can be lists, which stand without quotes.
+const LISTS: [&str; 2] = ["oauth_token_command", "oauth_extensions"];
+
+/// The mechanisms with a password, the safest first.
+pub(super) const MECHANISMS: [&str; 3] = ["SCRAM-SHA-512", "SCRAM-SHA-256", "PLAIN"];
 
 /// A `[....security]` table.
 #[derive(Clone, Debug, Default)]
@@ -56,6 +59,10 @@ impl Keys {
         }
     }
 
+    pub(super) fn remove(&mut self, name: &str) {
+        self.entries.retain(|(known, _)| known != name);
+    }
+
     /// The value of a key.
     pub(super) fn get(&self, name: &str) -> Option<&str> {
         let mut entries = self.entries.iter();
@@ -63,13 +70,52 @@ impl Keys {
         Some(text)
     }
 
+    /// True if no key was given.
+    pub(super) fn is_empty(&self) -> bool {
+        self.given.is_none() && self.entries.is_empty()
+    }
+
+    /// The file of Kafka's clients that has the settings, if there is one.
+    pub(super) fn properties_file(&self) -> Option<&str> {
+        self.get("properties_file")
+    }
+
     /// True if the protocol is still to be found out.
-    pub(super) const fn is_open(&self) -> bool {
-        self.given.is_none()
+    pub(super) fn is_open(&self) -> bool {
+        self.given.is_none() && self.properties_file().is_none()
+    }
+
+    /// The keys for addresses with these protocols in front. The error names a protocol that contradicts the keys.
+    pub(super) fn with_schemes(&self, schemes: &[&str]) -> Result<Self, String> {
+        let mut keys = self.clone();
+        let fits = |scheme: &str, tls: bool, login: bool| {
+            (!tls || scheme.ends_with("SSL")) && (!login || scheme.starts_with("SASL_"))
+        };
+        let (protocol, wrong) = if keys.is_open() {
+            // The cluster asks for the login itself.
+            keys.tls |= schemes.iter().any(|scheme| scheme.ends_with("SSL"));
+            let wrong = schemes
+                .iter()
+                .find(|scheme| !fits(scheme, keys.tls, keys.login));
+            (keys.protocol(), wrong)
+        } else {
+            // The first connection reports faults of the keys.
+            let Ok(security) = keys.security("") else {
+                return Ok(keys);
+            };
+            let protocol = security.protocol();
+            (protocol, schemes.iter().find(|scheme| **scheme != protocol))
+        };
+        if let Some(scheme) = wrong {
+            return Err(format!(
+                "{scheme}:// in front of an address contradicts the protocol {protocol} of the other settings: remove {scheme}://"
+            ));
+        }
+        Ok(keys)
     }
 
     /// Kafka's name of the protocol.
-    pub(super) fn protocol(&self) -> &str {
+    fn protocol(&self) -> &str {
         match (&self.given, self.tls, self.login) {
             (Some(given), _, _) => given,
             (None, false, false) => "PLAINTEXT",
@@ -81,9 +127,13 @@ impl Keys {
 
     /// The lines of the table.
     pub(super) fn lines(&self) -> String {
-        let mut lines = format!("protocol = {}\n", quoting::value(self.protocol()));
+        let mut lines = String::new();
+        if self.given.is_some() || self.properties_file().is_none() {
+            lines = format!("protocol = {}\n", quoting::value(self.protocol()));
+        }
         for (name, text) in &self.entries {
-            let value = if NOT_TEXTS.contains(&&**name) {
+            let is_list = LISTS.contains(&&**name) && text.starts_with('[');
+            let value = if is_list || name == "verify_hostname" {
                 text.clone()
             } else {
                 quoting::value(text)
@@ -112,8 +162,6 @@ pub(super) enum MissingSetting {
     Authority,
     /// A certificate of ours.
     Certificate,
-    /// Other files with certificates and keys.
-    Files,
 }
 
 impl MissingSetting {
@@ -124,7 +172,7 @@ impl MissingSetting {
             Self::Login => &["username=NAME", "password_file=FILE"],
             Self::Mechanism(_) => &["sasl_mechanism=NAME"],
             Self::Authority => &["ca_file=FILE"],
-            Self::Certificate | Self::Files => &["cert_file=FILE", "key_file=FILE"],
+            Self::Certificate => &["cert_file=FILE", "key_file=FILE"],
         };
         let pairs: Vec<String> = pairs.iter().map(|pair| format!("{flag} {pair}")).collect();
         pairs.join(" ")
@@ -133,6 +181,9 @@ impl MissingSetting {
 
 /// The missing setting behind an error; `None` if other keys would not help.
 pub(super) fn missing_setting(error: &ClusterError, keys: &Keys) -> Option<MissingSetting> {
+    if keys.properties_file().is_some() {
+        return None;
+    }
     let source = match error {
         ClusterError::ClosedAtOnce { .. } => return Some(MissingSetting::Login),
         ClusterError::Connect { source, .. } => last(source),
@@ -141,11 +192,14 @@ pub(super) fn missing_setting(error: &ClusterError, keys: &Keys) -> Option<Missi
     match source {
         ConnectError::Setup { .. } if !keys.tls && keys.is_open() => Some(MissingSetting::Tls),
         ConnectError::Tls { source, .. } => match source {
-            TlsError::Certificate { .. } => Some(MissingSetting::Authority),
+            TlsError::Certificate { why } => {
+                let whatever_the_authority =
+                    ["is for another host", "has expired", "is not valid yet"];
+                let mut starts = whatever_the_authority.iter();
+                (!starts.any(|start| why.starts_with(start))).then_some(MissingSetting::Authority)
+            }
             TlsError::Refused { .. } => Some(MissingSetting::Certificate),
-            // Without a file the authorities of the system are read, and there can be none.
-            TlsError::Files(_) if keys.get("ca_file").is_none() => Some(MissingSetting::Authority),
-            TlsError::Files(_) => Some(MissingSetting::Files),
+            TlsError::Files(error) => Some(unusable_file(&error.to_string(), keys)),
             _ => None,
         },
         ConnectError::Login { source, .. } => match &**source {
@@ -154,6 +208,18 @@ pub(super) fn missing_setting(error: &ClusterError, keys: &Keys) -> Option<Missi
             _ => None,
         },
         _ => None,
+    }
+}
+
+/// The setting with the file that `message` is about.
+fn unusable_file(message: &str, keys: &Keys) -> MissingSetting {
+    let is_named = |key: &str| keys.get(key).is_some_and(|file| message.contains(file));
+    // Without ca_file the authorities of the system are read, and there can be none.
+    let is_authority = is_named("ca_file") || message.contains("set ca_file");
+    if is_authority || keys.get("cert_file").is_none() {
+        MissingSetting::Authority
+    } else {
+        MissingSetting::Certificate
     }
 }
 
@@ -170,8 +236,7 @@ fn last(error: &ConnectError) -> &ConnectError {
 /// The safest mechanism with a password among those that a broker offers.
 fn best(offered: &str) -> Option<&'static str> {
     let names: Vec<&str> = offered.split([',', ' ']).collect();
-    let known = ["SCRAM-SHA-512", "SCRAM-SHA-256", "PLAIN"];
-    known.into_iter().find(|name| names.contains(name))
+    MECHANISMS.into_iter().find(|name| names.contains(name))
 }
 
 #[cfg(test)]
@@ -225,6 +290,41 @@ mod tests {
             message.starts_with("--source-security:2:1: user: unknown key"),
             "{message}"
         );
+    }
+
+    #[test]
+    fn a_protocol_in_front_of_an_address_must_fit_the_keys() {
+        let login = [("username", "u"), ("password_env", "P")];
+        for (pairs, schemes, wanted) in [
+            (&[][..], &["SASL_SSL"][..], Ok("SSL")),
+            (&login, &["SASL_SSL"], Ok("SASL_SSL")),
+            (&login, &["PLAINTEXT"], Err("PLAINTEXT://")),
+            (&[], &["PLAINTEXT", "SSL"], Err("PLAINTEXT://")),
+            (&[("protocol", "PLAINTEXT")], &["SSL"], Err("SSL://")),
+            (&[("protocol", "SSL")], &["SSL"], Ok("SSL")),
+        ] {
+            match (keys(pairs).with_schemes(schemes), wanted) {
+                (Ok(found), Ok(wanted)) => assert_eq!(found.protocol(), wanted),
+                (Err(found), Err(wanted)) => assert!(found.starts_with(wanted), "{found}"),
+                (found, wanted) => panic!("{found:?} for {wanted:?}"),
+            }
+        }
+    }
+
+    #[test]
+    fn only_the_file_that_cannot_be_used_is_asked_for_again() {
+        let both = keys(&[
+            ("ca_file", "/ca"),
+            ("cert_file", "/crt"),
+            ("key_file", "/key"),
+        ]);
+        for (message, known, wanted) in [
+            ("/ca has no certificate", &both, MissingSetting::Authority),
+            ("/key has no key", &both, MissingSetting::Certificate),
+            ("no roots", &keys(&[]), MissingSetting::Authority),
+        ] {
+            assert_eq!(unusable_file(message, known), wanted, "{message}");
+        }
     }
 
     #[test]
@@ -288,6 +388,18 @@ mod tests {
             ),
             (tls(refused), &over_tls, Some(MissingSetting::Certificate)),
             (tls(TlsError::NotTls), &over_tls, None),
+            (
+                tls(TlsError::Certificate {
+                    why: "is for another host".to_owned(),
+                }),
+                &over_tls,
+                None,
+            ),
+            (
+                setup(),
+                &keys(&[("properties_file", "/client.properties")]),
+                None,
+            ),
             (
                 login(offers("GSSAPI, PLAIN, SCRAM-SHA-256")),
                 &plain,

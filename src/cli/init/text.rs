@@ -6,7 +6,7 @@ use std::sync::Arc;
 use super::security::Keys;
 use crate::cli::output::{abridged, counted};
 use crate::cli::quoting::value;
-use crate::config::NamePatterns;
+use crate::config::{NameFilter, NamePatterns};
 use crate::domain::address::Address;
 use crate::domain::topics::desired::may_be_mirrored;
 use crate::kafka::cluster::{Metadata, TopicMetadata};
@@ -20,6 +20,12 @@ pub(super) struct Detected {
     pub(super) servers: Vec<Address>,
     pub(super) keys: Keys,
     pub(super) metadata: Arc<Metadata>,
+    /// Kafka's name of the security protocol.
+    pub(super) protocol: &'static str,
+    /// The principal, if the broker does not map it.
+    pub(super) principal: String,
+    /// The cluster has an authorizer, or does not say that it has none.
+    pub(super) may_hide_topics: bool,
 }
 
 impl Detected {
@@ -29,9 +35,49 @@ impl Detected {
         format!(
             "cluster {id}, {}, {}",
             counted(self.metadata.brokers.len(), "broker"),
-            self.keys.protocol()
+            self.protocol
         )
     }
+
+    /// Why the source shows no topic that a mirror can have; `None` if it shows one.
+    pub(super) fn why_no_topics(&self) -> Option<String> {
+        let why = if self.may_hide_topics {
+            format!(
+                "the source shows no topics: it has an authorizer, which hides each topic on which {} lacks the right Describe. \
+                 truemirror check prints the commands that grant the rights for the topics of the configuration",
+                self.principal
+            )
+        } else {
+            "the source has no topics but internal ones; it has no authorizer that could hide some"
+                .to_owned()
+        };
+        usual(&self.metadata).is_empty().then_some(why)
+    }
+}
+
+/// One mirror of the configuration.
+#[derive(Debug)]
+pub(super) struct Draft {
+    pub(super) name: String,
+    pub(super) source: Detected,
+    /// Patterns.
+    pub(super) topics: Vec<String>,
+    pub(super) settings: Settings,
+    /// The text in front of the names of MirrorMaker 2's copies.
+    pub(super) prefix: Option<String>,
+}
+
+/// Keys of a mirror that come from MirrorMaker 2. An empty list and `None` leave the default.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Settings {
+    pub(super) refresh_seconds: Option<u32>,
+    pub(super) exclude: Vec<String>,
+    pub(super) config_exclude: Vec<String>,
+    pub(super) replication_factor: Option<u32>,
+    pub(super) skips_groups: bool,
+    pub(super) groups: Vec<String>,
+    pub(super) groups_exclude: Vec<String>,
+    pub(super) groups_seconds: Option<u32>,
 }
 
 /// The topics of the source that a mirror can have. Names with two underscores in front belong to programs, such as truemirror.
@@ -42,23 +88,13 @@ pub(super) fn usual(source: &Metadata) -> BTreeMap<&str, &TopicMetadata> {
         .collect()
 }
 
-/// The configuration of one mirror. `topics` are patterns.
-pub(super) fn configuration(
-    mirror: &str,
-    source: &Detected,
-    destination: &Detected,
-    topics: &[String],
-) -> String {
+/// The configuration of the mirrors to one destination.
+pub(super) fn configuration(destination: &Detected, mirrors: &[Draft]) -> String {
     let brokers = destination.metadata.brokers.iter();
     let brokers: Vec<String> = brokers
         .map(|(id, node)| format!("{id} at {}", node.address))
         .collect();
-    let cluster_id = source.metadata.cluster_id.as_deref().map(|id| {
-        format!(
-            "cluster_id = {}   # truemirror refuses another cluster at these addresses\n",
-            value(id)
-        )
-    });
+    let mirrors: Vec<String> = mirrors.iter().map(mirror).collect();
     format!(
         r#"# Written by truemirror init. truemirror.example.toml has every key with its default.
 # After a change, run truemirror check. A running truemirror puts changed [[mirror]] tables in force at once.
@@ -69,9 +105,47 @@ bootstrap_servers = {to_servers}
 
 [destination.security]
 {to_keys}
-[[mirror]]
-name = {name}   # in commands and metrics
+{mirrors}"#,
+        to = comment(&destination.summary()),
+        to_servers = list(&destination.servers),
+        brokers = comment(&shortened(&brokers)),
+        to_keys = destination.keys.lines(),
+        mirrors = mirrors.join("\n"),
+    )
+}
 
+/// The tables of one mirror.
+fn mirror(draft: &Draft) -> String {
+    let (source, settings) = (&draft.source, &draft.settings);
+    let cluster_id = source.metadata.cluster_id.as_deref().map(|id| {
+        format!(
+            "cluster_id = {}   # truemirror refuses another cluster at these addresses\n",
+            value(id)
+        )
+    });
+    let seconds = |number: u32| format!("\"{number}s\"");
+    let patterns = |texts: &[String]| (!texts.is_empty()).then(|| list(texts));
+    let topic_keys = lines([
+        ("exclude", patterns(&settings.exclude)),
+        ("config_exclude", patterns(&settings.config_exclude)),
+        (
+            "replication_factor",
+            settings.replication_factor.map(|factor| factor.to_string()),
+        ),
+    ]);
+    let mut groups = lines([
+        ("sync", settings.skips_groups.then(|| "false".to_owned())),
+        ("include", patterns(&settings.groups)),
+        ("exclude", patterns(&settings.groups_exclude)),
+        ("interval", settings.groups_seconds.map(seconds)),
+    ]);
+    if !groups.is_empty() {
+        groups.insert_str(0, "\n[mirror.groups]\n");
+    }
+    format!(
+        r#"[[mirror]]
+name = {name}   # in commands and metrics
+{refresh}
 [mirror.source]   # truemirror copies from {from}
 bootstrap_servers = {from_servers}
 {cluster_id}
@@ -79,27 +153,47 @@ bootstrap_servers = {from_servers}
 {from_keys}
 [mirror.topics]
 on_unselected = "keep"   # a topic that drops out of include stays read-only until truemirror stop
-# Regular expressions that match whole names. ".*" also includes topics of the future.
+{topic_keys}# Regular expressions that match whole names. ".*" also includes topics of the future.
 include = [
 {included}]
-{left_out}"#,
-        to = comment(&destination.summary()),
-        to_servers = servers(&destination.servers),
-        brokers = comment(&shortened(&brokers)),
-        to_keys = destination.keys.lines(),
-        name = value(mirror),
+{left_out}{groups}"#,
+        name = value(&draft.name),
+        refresh = lines([(
+            "metadata_refresh_interval",
+            settings.refresh_seconds.map(seconds)
+        )]),
         from = comment(&source.summary()),
-        from_servers = servers(&source.servers),
+        from_servers = list(&source.servers),
         cluster_id = cluster_id.unwrap_or_default(),
         from_keys = source.keys.lines(),
-        included = included(topics, &source.metadata),
-        left_out = left_out(topics, &source.metadata),
+        included = included(draft),
+        left_out = left_out(draft),
     )
 }
 
-fn servers(servers: &[Address]) -> String {
-    let quoted = servers.iter().map(|server| value(&server.to_string()));
+/// A line for each key that has a value.
+fn lines<'k>(keys: impl IntoIterator<Item = (&'k str, Option<String>)>) -> String {
+    let lines = keys.into_iter();
+    lines
+        .filter_map(|(key, value)| Some(format!("{key} = {}\n", value?)))
+        .collect()
+}
+
+fn list(entries: &[impl ToString]) -> String {
+    let quoted = entries.iter().map(|entry| value(&entry.to_string()));
     format!("[{}]", quoted.collect::<Vec<_>>().join(", "))
+}
+
+/// An invalid pattern matches nothing. Parsing the configuration reports it later.
+fn filter(include: &[String], exclude: &[String]) -> NameFilter {
+    let [include, exclude] = [include, exclude].map(|texts| {
+        let mut patterns = NamePatterns::default();
+        for text in texts {
+            patterns.push(text).ok();
+        }
+        patterns
+    });
+    NameFilter { include, exclude }
 }
 
 /// Text of a cluster in a comment must not begin a new line.
@@ -113,12 +207,11 @@ pub(super) fn shortened(names: &[impl AsRef<str>]) -> String {
 }
 
 /// One line for each pattern, with what it matches now.
-fn included(topics: &[String], source: &Metadata) -> String {
+fn included(draft: &Draft) -> String {
+    let source = &draft.source.metadata;
     let mut lines = String::new();
-    for text in topics {
-        let mut one = NamePatterns::default();
-        // An invalid pattern matches nothing. Parsing the configuration reports it later.
-        one.push(text).ok();
+    for text in &draft.topics {
+        let one = filter(std::slice::from_ref(text), &draft.settings.exclude);
         let matched: Vec<_> = source
             .topics
             .iter()
@@ -138,11 +231,11 @@ fn included(topics: &[String], source: &Metadata) -> String {
 }
 
 /// A comment with the topics of the source that no pattern matches.
-fn left_out(topics: &[String], source: &Metadata) -> String {
-    let mut all = NamePatterns::default();
-    for text in topics {
-        all.push(text).ok();
-    }
+fn left_out(draft: &Draft) -> String {
+    let (source, all) = (
+        &draft.source.metadata,
+        filter(&draft.topics, &draft.settings.exclude),
+    );
     let names: Vec<&str> = source
         .topics
         .iter()
@@ -198,6 +291,9 @@ mod tests {
                 ("password_env".into(), "P".into()),
             ]),
             metadata: Arc::new(metadata),
+            protocol: "SASL_PLAINTEXT",
+            principal: "User:it's".to_owned(),
+            may_hide_topics: true,
         }
     }
 
@@ -215,8 +311,15 @@ mod tests {
         let names: Vec<&str> = usual(&source.metadata).into_keys().collect();
         assert_eq!(names, ["orders-eu", "orders.eu", "payments"]);
 
-        let chosen = [r"orders\.eu".to_owned(), "pay.*|x".to_owned()];
-        let text = configuration("a-to-b", &source, &destination, &chosen);
+        assert_eq!(source.why_no_topics(), None);
+        let draft = Draft {
+            name: "a-to-b".to_owned(),
+            source,
+            topics: vec![r"orders\.eu".to_owned(), "pay.*|x".to_owned()],
+            settings: Settings::default(),
+            prefix: None,
+        };
+        let text = configuration(&destination, &[draft]);
         let config = Config::parse("test", &text).unwrap_or_else(|e| panic!("{e}\n{text}"));
         let mirror = config.mirrors.first().unwrap();
         assert_eq!(mirror.name, "a-to-b");
@@ -239,6 +342,50 @@ mod tests {
         ] {
             assert!(text.contains(line), "{line}{text}");
         }
+    }
+
+    #[test]
+    fn each_mirror_has_its_own_settings() {
+        let texts = |text: &str| vec![text.to_owned()];
+        let draft = |name: &str, settings| Draft {
+            name: name.to_owned(),
+            source: found(name, name, &[("orders", 1), ("a.tmp", 1)]),
+            topics: texts(".*"),
+            settings,
+            prefix: None,
+        };
+        let settings = Settings {
+            refresh_seconds: Some(5),
+            exclude: texts(r".*\.tmp"),
+            config_exclude: texts("retention.ms"),
+            replication_factor: Some(2),
+            skips_groups: true,
+            groups: texts("g.*"),
+            groups_exclude: texts("gone"),
+            groups_seconds: Some(7),
+        };
+        let drafts = [draft("eu", settings), draft("asia", Settings::default())];
+        let text = configuration(&found("us", "us", &[]), &drafts);
+        let config = Config::parse("test", &text).unwrap_or_else(|e| panic!("{e}\n{text}"));
+        let (eu, asia) = (&config.mirrors[0], &config.mirrors[1]);
+        assert_eq!(eu.metadata_refresh_interval.as_secs(), 5);
+        assert_eq!(
+            (eu.topics.replication_factor, eu.groups.interval.as_secs()),
+            (2, 7)
+        );
+        assert!(eu.topics.config_exclude.matches("retention.ms") && !eu.groups.sync);
+        assert!(eu.groups.filter.matches("g1") && !eu.groups.filter.matches("gone"));
+        assert!(!eu.topics.filter.matches("a.tmp") && text.contains("# Not included: a.tmp\n"));
+        assert!(asia.topics.filter.matches("a.tmp") && asia.groups.sync);
+    }
+
+    #[test]
+    fn a_source_without_topics_is_explained() {
+        let mut source = found("eu", "one", &[("__consumer_offsets", 1)]);
+        let why = source.why_no_topics().unwrap();
+        assert!(why.contains("User:it's lacks the right Describe"), "{why}");
+        source.may_hide_topics = false;
+        assert!(source.why_no_topics().unwrap().contains("no authorizer"));
     }
 
     #[test]

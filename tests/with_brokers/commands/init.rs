@@ -185,21 +185,28 @@ async fn a_person_is_asked_for_what_the_clusters_want() {
         ("Source, the cluster to copy from", "127.0.0.1"),
         ("is not host:port", &secure.source.bootstrap()),
         ("authority of the source's", "/no/such/file"),
-        ("No such file", &path(&secure.authority.ca_file())),
+        // A file without a certificate, and the certificate of somebody else.
+        ("No such file", &path(&us.key_file)),
+        ("authority of the source's", &path(&us.cert_file)),
+        ("not trusted here", &path(&secure.authority.ca_file())),
         ("our certificate (PEM)", &path(&us.cert_file)),
         ("its key (PEM)", &path(&us.key_file)),
         (
             "Destination, the cluster to copy to",
             &login.destination.bootstrap(),
         ),
-        ("SASL mechanism", ""),
+        ("SASL mechanism", "scram"),
+        ("type one of the three names", "plain"),
         ("User at the destination [truemirror]", "mirror"),
         ("Password", "wrong"),
-        ("SASL mechanism", ""),
+        // User and password stay.
+        ("does not offer PLAIN", ""),
+        ("was refused", ""),
         ("User at the destination [mirror]", ""),
         ("Password", PASSWORD),
         ("Topics to mirror", &topic),
-        ("Name of the mirror", "asked"),
+        ("Name of the mirror", "a b"),
+        ("allowed: 1 to 249", "asked"),
         ("Run truemirror check now?", "no"),
     ];
     let command = [

@@ -1,4 +1,5 @@
 //! The commands that prepare a mirror.
 
+mod from_mirrormaker;
 pub(crate) mod init;
 mod plan;

@@ -52,7 +52,7 @@ pub(crate) struct SecurePair {
 }
 
 /// Waits until the broker shows its certificate. On a busy machine its first handshake can take longer than `connect_timeout`.
-async fn wait_for_tls(cluster: &KafkaCluster) {
+pub(crate) async fn wait_for_tls(cluster: &KafkaCluster) {
     let trusts_nobody = rustls::ClientConfig::builder()
         .with_root_certificates(rustls::RootCertStore::empty())
         .with_no_client_auth();

@@ -2,6 +2,7 @@
 
 mod config_file;
 mod grants;
+mod init;
 mod operator;
 mod properties_file;
 mod run;

@@ -1,0 +1,192 @@
+//! `truemirror init --from`: from the files of MirrorMaker 2 to a mirror that has passed a drill.
+
+use std::path::{Path, PathBuf};
+
+use truemirror::config::Config;
+
+use crate::support::kafka::{shared_pair, unique};
+use crate::support::operate::offline;
+use crate::support::producer::records;
+use crate::support::steps::produce;
+
+/// Runs `init --from` with this text as `mm2.properties`. Returns the configuration's path and all that the command printed.
+async fn import(directory: &Path, properties: &str) -> (PathBuf, String) {
+    let (from, file) = (
+        directory.join("mm2.properties"),
+        directory.join("truemirror.toml"),
+    );
+    std::fs::write(&from, properties).unwrap();
+    let (code, printed) = offline("init", &file, &["--from", from.to_str().unwrap()]).await;
+    assert_eq!(code, Some(0), "{printed}");
+    (file, printed)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn settings_without_an_equivalent_and_existing_copies_are_named() {
+    let (source, destination) = shared_pair().await;
+    let [equal, shifted, renamed] = ["mm2-equal", "mm2-shifted", "mm2-renamed"].map(unique);
+    // MirrorMaker 2 keeps the timestamps.
+    let mut written = records(1, 20);
+    for record in &mut written {
+        record.timestamp = Some(1_700_000_000_000);
+    }
+    for (topic, copy, copied) in [
+        (&equal, equal.clone(), &written[..10]),
+        (&shifted, shifted.clone(), &written[1..11]),
+        (&renamed, format!("eu.{renamed}"), &written[..10]),
+    ] {
+        source.create_topic(topic, 1, 1, &[]).await;
+        produce(source, topic, 0, &written).await;
+        destination.create_topic(&copy, 1, 1, &[]).await;
+        produce(destination, &copy, 0, copied).await;
+    }
+    let (from, to) = (source.bootstrap(), destination.bootstrap());
+    let properties = format!(
+        "clusters = eu, us\neu.bootstrap.servers = PLAINTEXT://{from}\nus.bootstrap.servers = {to}\neu->us.enabled = true\n\
+         eu->us.topics = {equal}, {shifted}, \\\n  {renamed}\ngroups = {equal}-.*\ntasks.max = 4\n"
+    );
+    let directory = tempfile::tempdir().unwrap();
+    let (file, printed) = import(directory.path(), &properties).await;
+    for wanted in [
+        "mirror eu-to-us, 3 topics\n",
+        "tasks.max: truemirror needs no Kafka Connect\n",
+        &format!("  can be continued: {equal}\n"),
+        &format!("  {shifted} cannot be continued: "),
+        &format!("their names differ from the source's: eu.{renamed}."),
+    ] {
+        assert!(printed.contains(wanted), "{wanted}: {printed}");
+    }
+    assert!(!printed.contains("authorizer"), "{printed}");
+    let config = Config::load(&file).unwrap();
+    let groups = &config.mirrors[0].groups.filter;
+    assert!(groups.matches(&format!("{equal}-1")) && !groups.matches("other"));
+}
+
+/// For `tests/run full`: the test starts two secured clusters.
+mod long {
+    use std::time::Duration;
+
+    use tokio::process::Command;
+    use tokio::time::{Instant, timeout};
+
+    use super::*;
+    use crate::security::connections::{cluster, wait_for_tls};
+    use crate::support::HANG;
+    use crate::support::daemon::Daemon;
+    use crate::support::operate::check;
+    use crate::support::security::{Authority, PASSWORD, add_scram_user, with_sasl, with_tls};
+    use crate::support::shell::{admin_file, paste};
+    use crate::support::status::hold_to;
+    use crate::support::steps::arrives;
+
+    /// Runs keytool on a JKS store in `directory`.
+    async fn keytool(directory: &Path, store: &str, arguments: &str) {
+        let mut command = Command::new("keytool");
+        command.current_dir(directory).args(arguments.split(' '));
+        command.args([
+            "-keystore",
+            store,
+            "-storetype",
+            "JKS",
+            "-storepass",
+            PASSWORD,
+        ]);
+        let output = timeout(HANG, command.output()).await.unwrap().unwrap();
+        assert!(output.status.success(), "{output:?}");
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn mm2_properties_and_jks_stores_lead_to_a_mirror_that_passes_a_drill() {
+        let authority = Authority::new("first-day");
+        let directory = authority.directory();
+        let path = |name: &str| directory.join(name).display().to_string();
+        let own_key =
+            format!("-genkeypair -keyalg EC -alias mm2 -dname CN=mm2 -keypass {PASSWORD}");
+        keytool(directory, "key.jks", &own_key).await;
+        keytool(
+            directory,
+            "key.jks",
+            "-exportcert -rfc -alias mm2 -file mm2.pem",
+        )
+        .await;
+        keytool(directory, "trust.jks", "-importcert -noprompt -file ca.pem").await;
+
+        let side = async |name: &str| {
+            let cluster = cluster(name, "SASL_SSL", |options| {
+                let broker = authority.issue("broker", &["127.0.0.1", "localhost"]);
+                let users = format!(
+                    "org.apache.kafka.common.security.plain.PlainLoginModule required user_admin=\"{PASSWORD}\" user_mirror=\"{PASSWORD}\";"
+                );
+                with_sasl(with_tls(options, &broker))
+                    .with("listener.name.client.plain.sasl.jaas.config", &users)
+                    .with("listener.name.client.ssl.client.auth", "required")
+                    .with("listener.name.client.ssl.truststore.type", "PEM")
+                    .with("listener.name.client.ssl.truststore.location", &path("mm2.pem"))
+                    .with("authorizer.class.name", "org.apache.kafka.metadata.authorizer.StandardAuthorizer")
+                    .with("super.users", "User:ANONYMOUS;User:admin")
+            })
+            .await;
+            wait_for_tls(&cluster).await;
+            cluster
+        };
+        let (source, destination) =
+            tokio::join!(side("first-day-source"), side("first-day-destination"));
+        add_scram_user(&source, "mirror", PASSWORD).await;
+        source.create_topic("orders", 1, 1, &[]).await;
+        produce(&source, "orders", 0, &records(1, 10)).await;
+
+        let tls = format!(
+            "security.protocol = SASL_SSL\nssl.truststore.location = {}\nssl.truststore.password = {PASSWORD}\n\
+             ssl.keystore.location = {}\nssl.keystore.password = {PASSWORD}\n",
+            path("trust.jks"),
+            path("key.jks")
+        );
+        let login = |prefix: &str, mechanism: &str, module: &str, user: &str| {
+            format!(
+                "{prefix}sasl.mechanism = {mechanism}\n{prefix}sasl.jaas.config = org.apache.kafka.common.security.{module} required \\\n  \
+                 username=\"{user}\" \\\n  password=\"{PASSWORD}\";\n"
+            )
+        };
+        let properties = format!(
+            "clusters = eu, us\neu.bootstrap.servers = {}\nus.bootstrap.servers = {}\n{tls}{}{}\
+             eu->us.enabled = true\neu->us.topics = orders, payments-.*\nreplication.factor = 1\n",
+            source.bootstrap(),
+            destination.bootstrap(),
+            login("eu.", "SCRAM-SHA-512", "scram.ScramLoginModule", "mirror"),
+            login("us.", "PLAIN", "plain.PlainLoginModule", "mirror"),
+        );
+        let admin = tls + &login("", "PLAIN", "plain.PlainLoginModule", "admin");
+
+        let begin = Instant::now();
+        let (file, printed) = import(directory, &properties).await;
+        assert!(
+            printed.contains("User:mirror lacks the right Describe"),
+            "{printed}"
+        );
+        let written = std::fs::read_to_string(&file).unwrap();
+        assert!(
+            !written.contains(PASSWORD) && !printed.contains(PASSWORD),
+            "{written}{printed}"
+        );
+
+        let (code, script) = check(&file, &["--grants", "--for", "drill"]).await;
+        assert_eq!(code, Some(0), "{script}");
+        let files = [&source, &destination].map(|cluster| (admin_file(cluster), admin.clone()));
+        paste(&script, &source, &files).await;
+
+        // Other tests share the ports of this machine.
+        let ports = "\n[listener]\nbind = \"127.0.0.1:0\"\n\n[http]\nbind = \"127.0.0.1:0\"\n";
+        let mut daemon = Daemon::start(&(written + ports));
+        arrives(&source, &destination, &["orders"]).await;
+        hold_to(
+            Duration::from_secs(60),
+            "init, grants, run",
+            begin.elapsed(),
+        );
+
+        let (code, printed) = offline("drill", &file, &[]).await;
+        assert_eq!(code, Some(0), "{printed}");
+        assert_eq!(daemon.terminate().await.code(), Some(0));
+        assert!(daemon.log_lines_with(&[PASSWORD]).is_empty());
+    }
+}
