@@ -47,7 +47,7 @@ pub use self::security::{
 pub(crate) use self::servers::{Server, split_servers};
 pub use self::takeover::Takeover;
 pub(crate) use self::text::decode;
-pub(crate) use self::variables::variable_remedy;
+pub(crate) use self::variables::{resolved, variable_remedy};
 use crate::domain::address::Address;
 use crate::domain::failback::recreate::OnDivergence;
 use crate::domain::partition::retry::RetryPolicy;

@@ -1,13 +1,21 @@
-//! Explains `${NAME}` in a value, which truemirror does not replace. Must not read the environment.
+//! `${...}` in values: truemirror replaces it in properties files, and only explains it in its own file. Must not show a value.
+
+use super::placeholders::resolve;
+use super::properties::Properties;
+
+/// A value of `properties` that is no secret, with its placeholders resolved. The value stays as it is if that fails.
+pub(crate) fn resolved(value: &str, properties: &Properties) -> String {
+    let found = resolve(value, properties);
+    found.map_or_else(|_| value.to_owned(), |found| found.text.trim().to_owned())
+}
 
 /// The key to use instead, if the value of `key` has `${NAME}`. `key` is the name without its tables.
 pub(crate) fn variable_remedy(key: &str, value: &str) -> Option<String> {
     let (_, rest) = value.split_once("${")?;
     rest.contains('}').then_some(())?;
-    let secrets = ["password", "key_password", "oauth_client_secret", "token"];
     let stem = key.trim_end_matches("_file").trim_end_matches("_env");
     Some(match key {
-        _ if secrets.contains(&stem) => {
+        _ if stem.ends_with("password") || ["oauth_client_secret", "token"].contains(&stem) => {
             format!("set {stem}_env to the name of the variable, without ${{}}")
         }
         "username" => {

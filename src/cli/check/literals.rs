@@ -5,8 +5,8 @@ use std::path::Path;
 
 use super::report::CheckReport;
 use crate::config::{
-    Config, Identity, Mirror, Sasl, SecretSource, Security, ServerTls, TokenOrigin, split_list,
-    variable_remedy,
+    Config, Identity, Location, Mirror, Sasl, SecretSource, Security, ServerTls, TokenOrigin,
+    split_list, variable_remedy,
 };
 
 const CHECK: &str = "configuration";
@@ -78,21 +78,40 @@ impl Rows<'_> {
     }
 
     fn path(&mut self, table: &str, key: &str, path: Option<&Path>) {
-        if let Some(path) = path {
-            self.text(table, key, &path.to_string_lossy());
+        match path.map(Location::of) {
+            Some(Location::File(file)) => self.text(table, key, &file.to_string_lossy()),
+            Some(Location::Store { file, password }) => {
+                let stem = if key == "ca_file" {
+                    "truststore"
+                } else {
+                    "keystore"
+                };
+                self.text(table, &format!("{stem}_file"), &file.to_string_lossy());
+                self.location(table, &format!("{stem}_password"), &password);
+            }
+            Some(Location::Env(_) | Location::Property(_)) | None => {}
         }
     }
 
     fn secret(&mut self, table: &str, stem: &str, source: &SecretSource) {
-        self.path(table, &format!("{stem}_file"), source.file());
-        if let SecretSource::Env(name) = source {
-            self.text(table, &format!("{stem}_env"), name);
+        self.location(table, stem, &source.location());
+    }
+
+    fn location(&mut self, table: &str, stem: &str, secret: &Location) {
+        match secret {
+            Location::File(file) => {
+                self.text(table, &format!("{stem}_file"), &file.to_string_lossy())
+            }
+            Location::Env(name) => self.text(table, &format!("{stem}_env"), name),
+            Location::Property(_) | Location::Store { .. } => {}
         }
     }
 
     fn identity(&mut self, table: &str, identity: &Identity) {
         self.path(table, "cert_file", Some(&identity.cert_file));
-        self.path(table, "key_file", Some(&identity.key_file));
+        if identity.key_file != identity.cert_file {
+            self.path(table, "key_file", Some(&identity.key_file));
+        }
         if let Some(password) = &identity.key_password {
             self.secret(table, "key_password", password);
         }

@@ -1,5 +1,7 @@
 //! Prompts for the security keys that a connection lacks, and stores typed passwords. Must not connect.
 
+use std::io::Read as _;
+
 use super::files::Files;
 use super::prompt::Prompt;
 use super::security::{Keys, MECHANISMS, MissingSetting};
@@ -22,19 +24,9 @@ impl Missing<'_> {
         let side = self.side;
         match missing_setting {
             MissingSetting::Tls => self.keys.tls = true,
-            MissingSetting::Authority => {
-                let question =
-                    format!("File with the authority of the {side}'s certificates (PEM)");
-                self.read("ca_file", &question, None)?;
-            }
-            MissingSetting::Certificate => {
-                self.read("cert_file", "File with our certificate (PEM)", None)?;
-                let key = self.read("key_file", "File with its key (PEM)", None)?;
-                if std::fs::read_to_string(key).is_ok_and(|text| text.contains("ENCRYPTED")) {
-                    let name = format!("{side}-key-password");
-                    self.password("key_password_file", "Password of the key", &name)?;
-                }
-            }
+            MissingSetting::Authority => self.authority()?,
+            MissingSetting::Certificate => self.certificate()?,
+            MissingSetting::KeyPassword => self.key_password()?,
             // The broker has not looked at the user and the password yet.
             MissingSetting::Mechanism(name) if self.keys.get("username").is_some() => {
                 self.keys.set("sasl_mechanism", name);
@@ -43,11 +35,70 @@ impl Missing<'_> {
             MissingSetting::Login | MissingSetting::Mechanism(_) => {
                 self.mechanism()?;
                 let question = format!("User at the {side}");
-                self.read("username", &question, Some("truemirror"))?;
+                let known = self.known(&["username"]);
+                self.read(
+                    "username",
+                    &question,
+                    known.as_deref().or(Some("truemirror")),
+                )?;
                 self.password("password_file", "Password", &format!("{side}-password"))?;
             }
         }
         Ok(())
+    }
+
+    fn authority(&mut self) -> Result<(), InitError> {
+        let side = self.side;
+        let question =
+            format!("File with the authority of the {side}'s certificates (PEM), or a trust store");
+        let known = self.known(&["ca_file", "truststore_file"]);
+        self.keys.remove(&["ca_file", "truststore_"]);
+        let file = self.read("ca_file", &question, known.as_deref())?;
+        // The certificates in a JKS store are not encrypted.
+        if store_of(&file) == Some(Store::Pkcs12) {
+            self.keys.remove(&["ca_file"]);
+            self.keys.set("truststore_file", &file);
+            let name = format!("{side}-truststore-password");
+            self.password(
+                "truststore_password_file",
+                "Password of the trust store",
+                &name,
+            )?;
+        }
+        Ok(())
+    }
+
+    fn certificate(&mut self) -> Result<(), InitError> {
+        let known = self.known(&["cert_file", "keystore_file"]);
+        self.keys
+            .remove(&["cert_file", "keystore_", "key_password_"]);
+        let question = "File with our certificate (PEM), or a key store";
+        let file = self.read("cert_file", question, known.as_deref())?;
+        if store_of(&file).is_some() {
+            self.keys.remove(&["cert_file", "key_file"]);
+            self.keys.set("keystore_file", &file);
+            let name = format!("{}-keystore-password", self.side);
+            return self.password("keystore_password_file", "Password of the key store", &name);
+        }
+        let known = self.known(&["key_file"]);
+        let key = self.read("key_file", "File with its key (PEM)", known.as_deref())?;
+        if std::fs::read_to_string(key).is_ok_and(|text| text.contains("ENCRYPTED")) {
+            self.key_password()?;
+        }
+        Ok(())
+    }
+
+    fn key_password(&mut self) -> Result<(), InitError> {
+        let name = format!("{}-key-password", self.side);
+        self.password("key_password_file", "Password of the key", &name)
+    }
+
+    /// The earlier answer for one of `keys`: of this cluster, or else of the other.
+    fn known(&self, keys: &[&str]) -> Option<String> {
+        let tables = [&*self.keys, self.like].into_iter();
+        let mut answers =
+            tables.flat_map(|table| keys.iter().filter_map(move |key| table.get(key)));
+        answers.next().map(str::to_owned)
     }
 
     fn mechanism(&mut self) -> Result<(), InitError> {
@@ -78,10 +129,8 @@ impl Missing<'_> {
         &mut self,
         key: &str,
         question: &str,
-        usual: Option<&str>,
+        known: Option<&str>,
     ) -> Result<String, InitError> {
-        let known = [self.keys.get(key), self.like.get(key), usual];
-        let known = known.into_iter().flatten().next();
         let answer = self.prompt.read(question, known, |answer| {
             if answer.is_empty() {
                 return Err("an answer is needed".to_owned());
@@ -109,8 +158,47 @@ impl Missing<'_> {
         })?;
         let stored = format!("  stored in {}", place.display());
         self.prompt.show(&stored)?;
-        self.keys.remove(&key.replace("_file", "_env"));
+        self.keys.remove(&[&key.replace("_file", "_env")]);
         self.keys.set(key, &place.to_string_lossy());
         Ok(())
+    }
+}
+
+/// A kind of Java's stores.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Store {
+    Jks,
+    Pkcs12,
+}
+
+/// The kind of store in a file, by its first bytes; `None` for PEM and all else.
+fn store_of(file: &str) -> Option<Store> {
+    let mut start = [0; 9];
+    std::fs::File::open(file)
+        .ok()?
+        .read_exact(&mut start)
+        .ok()?;
+    match start {
+        [0xfe, 0xed, 0xfe, 0xed, ..] => Some(Store::Jks),
+        // A sequence that begins with the version 3.
+        [0x30, ..] if start.windows(3).any(|bytes| bytes == [2, 1, 3]) => Some(Store::Pkcs12),
+        _ => None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_store_is_known_by_its_content() {
+        for (name, wanted) in [
+            ("stores/trust.jks", Some(Store::Jks)),
+            ("stores/ec-384.p12", Some(Store::Pkcs12)),
+            ("keys/plain.pem", None),
+        ] {
+            let file = format!("{}/tests/data/{name}", env!("CARGO_MANIFEST_DIR"));
+            assert_eq!(store_of(&file), wanted, "{name}");
+        }
     }
 }

@@ -9,8 +9,7 @@ use super::mm2::{self, Cluster, Flow};
 use super::security::Keys;
 use super::text::Settings;
 use crate::cli::selection::Selection;
-use crate::config::Properties;
-use crate::domain::error_chain::chain;
+use crate::config::{Properties, resolved};
 use crate::kafka::cluster::Side;
 
 /// All that is known before the first connection.
@@ -52,9 +51,25 @@ pub(super) fn request(args: &InitArgs, flags: &InitFlags) -> Result<Request, Ini
         });
     };
     let properties =
-        Properties::read(path).map_err(|error| InitError::Import(chain(&error).to_string()))?;
+        Properties::read(path).map_err(|error| InitError::Import(error.to_string()))?;
     let refused = |reason: String| InitError::Import(format!("{}: {reason}", path.display()));
-    let file: mm2::File<'_> = properties.iter().collect();
+    // The import needs only the names of security keys.
+    let values = properties.iter().map(|(key, value)| {
+        let is_secret = key.contains("ssl.") || key.contains("sasl.");
+        (
+            key,
+            if is_secret {
+                String::new()
+            } else {
+                resolved(value, &properties)
+            },
+        )
+    });
+    let values: Vec<(&str, String)> = values.collect();
+    let file: mm2::File<'_> = values
+        .iter()
+        .map(|(key, value)| (*key, value.as_str()))
+        .collect();
     let import = mm2::import(&file, flags.target.as_deref()).map_err(refused)?;
     let is_for_one =
         args.mirror.is_some() || !args.source.is_empty() || !args.source_security.is_empty();
@@ -122,11 +137,11 @@ fn completed(side: Side, mut given: Given, cluster: Cluster, file: &Path) -> Res
         let remedy = |reason| format!("{reason}; give the addresses with {}", flag(side));
         given.servers.addresses = cluster.servers.map_err(remedy)?;
     }
-    if given.keys.is_empty() {
+    if given.keys.is_empty() && cluster.has_protocol {
         given.keys.set("properties_file", &file.to_string_lossy());
-        given
-            .keys
-            .set("properties_prefix", &format!("{}.", cluster.alias));
+        if let Some(prefix) = &cluster.prefix {
+            given.keys.set("properties_prefix", prefix);
+        }
     }
     Ok(given)
 }

@@ -32,7 +32,14 @@ impl Keys {
         let mut keys = Self::default();
         for (name, text) in pairs {
             let begins = |with: &[&str]| with.iter().any(|start| name.starts_with(start));
-            keys.tls |= begins(&["ca_", "cert_", "key_", "verify_"]);
+            keys.tls |= begins(&[
+                "ca_",
+                "cert_",
+                "key_",
+                "keystore_",
+                "truststore_",
+                "verify_",
+            ]);
             keys.login |= begins(&["sasl_", "oauth_", "username", "password_"]);
             if name == "protocol" {
                 keys.tls = text.ends_with("SSL");
@@ -59,8 +66,10 @@ impl Keys {
         }
     }
 
-    pub(super) fn remove(&mut self, name: &str) {
-        self.entries.retain(|(known, _)| known != name);
+    /// Removes the keys that begin with one of `starts`.
+    pub(super) fn remove(&mut self, starts: &[&str]) {
+        self.entries
+            .retain(|(name, _)| !starts.iter().any(|start| name.starts_with(start)));
     }
 
     /// The value of a key.
@@ -162,6 +171,8 @@ pub(super) enum MissingSetting {
     Authority,
     /// A certificate of ours.
     Certificate,
+    /// The password of the key in a store, which differs from that of the store.
+    KeyPassword,
 }
 
 impl MissingSetting {
@@ -173,6 +184,7 @@ impl MissingSetting {
             Self::Mechanism(_) => &["sasl_mechanism=NAME"],
             Self::Authority => &["ca_file=FILE"],
             Self::Certificate => &["cert_file=FILE", "key_file=FILE"],
+            Self::KeyPassword => &["key_password_file=FILE"],
         };
         let pairs: Vec<String> = pairs.iter().map(|pair| format!("{flag} {pair}")).collect();
         pairs.join(" ")
@@ -215,8 +227,13 @@ pub(super) fn missing_setting(error: &ClusterError, keys: &Keys) -> Option<Missi
 fn unusable_file(message: &str, keys: &Keys) -> MissingSetting {
     let is_named = |key: &str| keys.get(key).is_some_and(|file| message.contains(file));
     // Without ca_file the authorities of the system are read, and there can be none.
-    let is_authority = is_named("ca_file") || message.contains("set ca_file");
-    if is_authority || keys.get("cert_file").is_none() {
+    let is_authority =
+        is_named("ca_file") || is_named("truststore_file") || message.contains("set ca_file");
+    if message.contains("the password of the key is wrong") {
+        MissingSetting::KeyPassword
+    } else if is_authority
+        || (keys.get("cert_file").is_none() && keys.get("keystore_file").is_none())
+    {
         MissingSetting::Authority
     } else {
         MissingSetting::Certificate

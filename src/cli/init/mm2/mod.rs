@@ -1,5 +1,5 @@
-//! Translates the configuration of MirrorMaker 2 (dedicated mode) into mirrors. Must not read files, nor look at security keys: the
-//! configuration points at the file for them.
+//! Translates the configuration of MirrorMaker 2 (dedicated mode) into mirrors. Must not read files, nor look at the values of security
+//! keys: the configuration points at the file for them.
 
 mod left_out;
 
@@ -41,6 +41,10 @@ pub(super) struct Cluster {
     pub(super) alias: String,
     /// The addresses, or why the file gives none.
     pub(super) servers: Result<Vec<Address>, String>,
+    /// The file has a `security.protocol` for the cluster. Without it the configuration needs nothing from the file later.
+    pub(super) has_protocol: bool,
+    /// The alias with its dot, if any key begins with it.
+    pub(super) prefix: Option<String>,
 }
 
 /// `source->target`
@@ -142,7 +146,9 @@ fn cluster(file: &File<'_>, alias: &str) -> Cluster {
         .or_else(|| file.get("bootstrap.servers"));
     let servers = match value {
         None => Err(format!("{key} is missing")),
-        Some(text) if text.contains("${") => Err(format!("{key} has a placeholder")),
+        Some(text) if text.contains("${") => Err(format!(
+            "{key} has a placeholder that cannot be resolved here"
+        )),
         Some(text) => {
             // Kafka's clients ignore the name of a listener in front of an address.
             let words = text.split(|c: char| c == ',' || c.is_whitespace());
@@ -152,9 +158,19 @@ fn cluster(file: &File<'_>, alias: &str) -> Cluster {
             addresses.map_err(|error| format!("{key}: {error}"))
         }
     };
+    let prefix = format!("{alias}.");
+    let is_protocol = |key: &str| {
+        key == "security.protocol"
+            || (key.starts_with(&prefix) && key.ends_with(".security.protocol"))
+    };
     Cluster {
         alias: alias.to_owned(),
         servers,
+        has_protocol: file.keys().any(|key| is_protocol(key)),
+        prefix: file
+            .keys()
+            .any(|key| key.starts_with(&prefix))
+            .then_some(prefix),
     }
 }
 
@@ -194,7 +210,7 @@ impl<'f> FlowKeys<'f> {
         let checked = entries(list).into_iter().map(|text| {
             if text.contains("${") {
                 return Err(format!(
-                    "{key} has a placeholder: write the names themselves"
+                    "{key} has a placeholder that cannot be resolved here"
                 ));
             }
             let pushed = NamePatterns::default().push(text);
@@ -403,6 +419,18 @@ mod tests {
             settings.refresh_seconds,
         ];
         assert_eq!(numbers, [Some(3), Some(5), None]);
+    }
+
+    #[test]
+    fn only_a_cluster_with_a_protocol_needs_the_file_later() {
+        for (more, wanted) in [
+            ("us.security.protocol=SSL", false),
+            ("security.protocol=SSL", true),
+            ("eu.security.protocol=SSL", true),
+            ("eu.consumer.security.protocol=SSL", true),
+        ] {
+            assert_eq!(flow(more).source.has_protocol, wanted, "{more}");
+        }
     }
 
     #[test]
