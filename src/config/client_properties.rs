@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use tracing::info;
 
 use super::client_settings::{OPTION, Setting, Settings, is_name, is_security_key};
+use super::cloud::{AwsLogin, CloudProvider};
 use super::document::ConfigErrors;
 use super::jaas::Jaas;
 use super::location::Location;
@@ -17,6 +18,9 @@ use super::{
 /// Beginnings of security keys that change nothing for us: they tune Java, or belong to brokers or to Kerberos.
 const WITHOUT_EFFECT: &[&str] = &[
     "enable.sasl.oauthbearer.unsecure.jwt",
+    "jaas:awsDebugCreds",
+    "jaas:awsMax",
+    "jaas:awsStsRegion",
     "jaas:debug",
     "jaas:serviceName",
     "jaas:ssl.protocol",
@@ -298,7 +302,7 @@ fn class_name(class: &str) -> &str {
 }
 
 fn read_sasl(settings: &mut Settings<'_>) -> Option<Sasl> {
-    const ALLOWED: &str = "PLAIN, SCRAM-SHA-256, SCRAM-SHA-512 or OAUTHBEARER";
+    const ALLOWED: &str = "PLAIN, SCRAM-SHA-256, SCRAM-SHA-512, OAUTHBEARER or AWS_MSK_IAM";
     let remedy = format!(
         "Kafka's default is Kerberos, which truemirror does not support, allowed: {ALLOWED}"
     );
@@ -307,7 +311,9 @@ fn read_sasl(settings: &mut Settings<'_>) -> Option<Sasl> {
         "PLAIN" => read_login(settings).map(Sasl::Plain),
         "SCRAM-SHA-256" => read_login(settings).map(Sasl::ScramSha256),
         "SCRAM-SHA-512" => read_login(settings).map(Sasl::ScramSha512),
-        "OAUTHBEARER" => read_oauth(settings).map(Sasl::OauthBearer),
+        "OAUTHBEARER" => read_oauth(settings, false).map(Sasl::OauthBearer),
+        // Amazon MSK takes the same signature as a token.
+        "AWS_MSK_IAM" => read_oauth(settings, true).map(Sasl::OauthBearer),
         _ => {
             settings.refuse_value(&mechanism, ALLOWED);
             None
@@ -347,27 +353,50 @@ fn read_login(settings: &mut Settings<'_>) -> Option<Login> {
     })
 }
 
-fn read_oauth(settings: &mut Settings<'_>) -> Option<Oauth> {
-    read_jaas(settings, &["OAuthBearerLoginModule"]);
-    let mut is_supported = true;
+fn read_oauth(settings: &mut Settings<'_>, mut is_aws: bool) -> Option<Oauth> {
+    read_jaas(settings, &["OAuthBearerLoginModule", "IAMLoginModule"]);
+    let (mut is_supported, mut is_google) = (true, false);
     for name in [
         "sasl.login.callback.handler.class",
         "sasl.client.callback.handler.class",
         "sasl.oauthbearer.jwt.retriever.class",
     ] {
-        if let Some(class) = settings.take(&[name])
-            && !CLIENT_CREDENTIALS.contains(&class_name(&class.text))
-        {
-            let allowed = "Kafka's or Strimzi's class for client credentials; for other tokens use oauth_token_file or \
-                           oauth_token_command in place of the file";
-            settings.refuse_value(&class, allowed);
-            is_supported = false;
+        let Some(class) = settings.take(&[name]) else {
+            continue;
+        };
+        match class_name(&class.text) {
+            "IAMClientCallbackHandler" | "IAMOAuthBearerLoginCallbackHandler" => is_aws = true,
+            "GcpLoginCallbackHandler" => is_google = true,
+            other if CLIENT_CREDENTIALS.contains(&other) => {}
+            _ => {
+                let allowed = "Kafka's or Strimzi's class for client credentials, or that of Amazon MSK or Google; for other tokens use \
+                               oauth_token_file or oauth_token_command in place of the file";
+                settings.refuse_value(&class, allowed);
+                is_supported = false;
+            }
         }
     }
-    let client = is_supported.then(|| read_oauth_client(settings)).flatten();
+    let token = if !is_supported {
+        None
+    } else if is_aws {
+        let mut take = |name: &str| {
+            settings
+                .take(&[name])
+                .map(|one| one.text.as_str().to_owned())
+        };
+        Some(TokenOrigin::Cloud(CloudProvider::Aws(AwsLogin {
+            region: None,
+            profile: take("jaas:awsProfileName"),
+            role_arn: take("jaas:awsRoleArn"),
+        })))
+    } else if is_google {
+        Some(TokenOrigin::Cloud(CloudProvider::Google))
+    } else {
+        read_oauth_client(settings).map(TokenOrigin::Endpoint)
+    };
     let extensions = read_extensions(settings);
     Some(Oauth {
-        token: TokenOrigin::Endpoint(client?),
+        token: token?,
         extensions,
     })
 }
@@ -623,7 +652,11 @@ mod tests {
                 "sasl.mechanism=GSSAPI\nsasl.jaas.config=x",
                 "found GSSAPI",
             ),
-            (sasl, "sasl.mechanism=AWS_MSK_IAM", "found AWS_MSK_IAM"),
+            (
+                sasl,
+                "sasl.mechanism=AWS_MSK_IAM\nsasl.jaas.config=a.IAMLoginModule required awsRoleSecretAccessKey=hunter2;",
+                "(option awsRoleSecretAccessKey): would change",
+            ),
             (
                 sasl,
                 "sasl.mechanism=PLAIN\\\nsasl.password=hunter2",
@@ -660,6 +693,36 @@ mod tests {
             let said = summary(&format!("{start}{text}"), "").unwrap_err();
             assert!(said.starts_with("f: ") && said.contains(wanted), "{said}");
             assert!(!said.contains('\n') && !said.contains("hunter2"), "{said}");
+        }
+    }
+
+    #[test]
+    fn the_classes_of_amazon_and_google_name_their_cloud() {
+        let with_role = CloudProvider::Aws(AwsLogin {
+            region: None,
+            profile: Some("eu".to_owned()),
+            role_arn: Some("arn:aws:iam::1:role/r".to_owned()),
+        });
+        for (text, wanted) in [
+            (
+                "sasl.mechanism=AWS_MSK_IAM\nsasl.client.callback.handler.class=a.IAMClientCallbackHandler\n\
+                 sasl.jaas.config=a.IAMLoginModule required awsProfileName=eu awsRoleArn='arn:aws:iam::1:role/r';",
+                with_role,
+            ),
+            (
+                "sasl.login.callback.handler.class=a.IAMOAuthBearerLoginCallbackHandler",
+                CloudProvider::Aws(AwsLogin::default()),
+            ),
+            (
+                "sasl.login.callback.handler.class=a.GcpLoginCallbackHandler",
+                CloudProvider::Google,
+            ),
+        ] {
+            let text = format!("security.protocol=SASL_SSL\nsasl.mechanism=OAUTHBEARER\n{text}");
+            let properties = Properties::parse(text.as_bytes()).unwrap();
+            let found = read(Path::new("f"), &properties, "").unwrap().sasl;
+            let (token, extensions) = (TokenOrigin::Cloud(wanted), Vec::new());
+            assert_eq!(found, Some(Sasl::OauthBearer(Oauth { token, extensions })));
         }
     }
 
