@@ -5,8 +5,8 @@ use std::path::Path;
 
 use super::report::CheckReport;
 use crate::config::{
-    Config, Identity, Location, Mirror, Sasl, SecretSource, Security, ServerTls, TokenOrigin,
-    split_list, variable_remedy,
+    CloudProvider, Config, Identity, Location, Mirror, Sasl, SecretSource, Security, ServerTls,
+    TokenOrigin, split_list, variable_remedy,
 };
 
 const CHECK: &str = "configuration";
@@ -156,6 +156,14 @@ impl Rows<'_> {
         }
         if let TokenOrigin::File(path) = &oauth.token {
             self.path(table, "oauth_token_file", Some(path));
+        }
+        if let TokenOrigin::Cloud(CloudProvider::Aws(login)) = &oauth.token {
+            for (key, value) in [
+                ("aws_profile", &login.profile),
+                ("aws_role_arn", &login.role_arn),
+            ] {
+                self.text(table, key, value.as_deref().unwrap_or_default());
+            }
         }
         // A shell replaces the variables behind its -c.
         if let TokenOrigin::Command(words) = &oauth.token {
