@@ -12,7 +12,7 @@ use tracing_subscriber::EnvFilter;
 use truemirror::app;
 use truemirror::cli::check::GrantFlags;
 use truemirror::cli::drill::{DrillArgs, DrillError};
-use truemirror::cli::init::InitArgs;
+use truemirror::cli::init::{InitArgs, InitFlags};
 use truemirror::cli::operate::{self, OperateError};
 use truemirror::cli::plan::PlanArgs;
 use truemirror::cli::reverse::{ReverseArgs, ReverseError};
@@ -28,12 +28,11 @@ use truemirror::kafka::record_format::hide_records;
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> ExitCode {
-    let (command, flags, grants) =
-        cli::parse(std::env::args_os()).unwrap_or_else(|error| error.exit());
+    let (command, flags) = cli::parse(std::env::args_os()).unwrap_or_else(|error| error.exit());
     let done = match command {
-        Command::Init(args) => init(&args),
+        Command::Init(args) => init(&args, &flags.init),
         Command::Run(args) => run(&args),
-        Command::Check(args) => check(&args, &grants),
+        Command::Check(args) => check(&args, &flags.grants),
         Command::Plan(args) => plan(&args),
         Command::Verify(args) => verify(&args),
         Command::Drill(args) => drill(&args),
@@ -41,11 +40,11 @@ fn main() -> ExitCode {
         Command::Strimzi(args) => strimzi(&args),
         Command::List(args) => operate(operate::list(&args)),
         Command::Describe(args) => operate(operate::describe(&args)),
-        Command::Start(args) => operate(operate::start_with(&args, flags)),
+        Command::Start(args) => operate(operate::start_with(&args, flags.removal)),
         Command::Pause(args) => operate(operate::pause(&args)),
-        Command::Resume(args) => operate(operate::resume_with(&args, flags)),
+        Command::Resume(args) => operate(operate::resume_with(&args, flags.removal)),
         Command::Stop(args) => operate(operate::stop(&args)),
-        Command::Recover(args) => operate(operate::recover_with(&args, flags)),
+        Command::Recover(args) => operate(operate::recover_with(&args, flags.removal)),
         Command::Delete(args) => operate(operate::delete(&args)),
         Command::User(args) => user(&args),
     };
@@ -70,11 +69,10 @@ fn run(args: &ConfigArgs) -> Result<u8, u8> {
     Ok(exit::DONE)
 }
 
-fn init(args: &InitArgs) -> Result<u8, u8> {
+fn init(args: &InitArgs, flags: &InitFlags) -> Result<u8, u8> {
     start_logging(&errors_only()).map_err(failed)?;
     let runtime = runtime()?;
-    let flags = cli::init::InitFlags::of(std::env::args_os());
-    match runtime.block_on(cli::init::init_with(args, &flags)) {
+    match runtime.block_on(cli::init::init_with(args, flags)) {
         Ok(None) => Ok(exit::DONE),
         Ok(Some(config)) => report(&config, &runtime, &GrantFlags::default(), false),
         Err(reason) if reason.is_usage() => Err(fail(exit::USAGE, reason)),

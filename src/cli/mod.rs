@@ -23,6 +23,7 @@ use std::path::PathBuf;
 use clap::{Args, CommandFactory, FromArgMatches, Parser, Subcommand};
 
 use self::check::GrantFlags;
+use self::init::InitFlags;
 use self::operate::RemovalFlags;
 // The released path.
 pub use self::stdin as typed;
@@ -56,17 +57,32 @@ pub struct Cli {
     pub command: Command,
 }
 
-/// Parses a command line, with the flags that [`Cli`] accepts but does not store.
+/// The flags that [`Cli`] accepts but does not store. A new field in a released type would break its users.
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct Flags {
+    /// Of the commands that can lead to a deletion.
+    pub removal: RemovalFlags,
+    /// Of `check`.
+    pub grants: GrantFlags,
+    /// Of `init`.
+    pub init: InitFlags,
+}
+
+/// Parses a command line.
 ///
 /// # Errors
 /// The line is wrong, or requests the help or the version.
 pub fn parse<T: Into<OsString> + Clone>(
     line: impl IntoIterator<Item = T>,
-) -> Result<(Command, RemovalFlags, GrantFlags), clap::Error> {
+) -> Result<(Command, Flags), clap::Error> {
     let matches = Cli::command().try_get_matches_from(line)?;
-    let flags = RemovalFlags::from_matches(&matches);
-    let grants = GrantFlags::from_matches(&matches);
-    Ok((Cli::from_arg_matches(&matches)?.command, flags, grants))
+    let flags = Flags {
+        removal: RemovalFlags::from_matches(&matches),
+        grants: GrantFlags::from_matches(&matches),
+        init: InitFlags::from_matches(&matches),
+    };
+    Ok((Cli::from_arg_matches(&matches)?.command, flags))
 }
 
 /// The commands.
@@ -350,7 +366,7 @@ mod tests {
         let flags = |command: &str, flags: &str| {
             let line = format!("truemirror {command} -m m --all {flags}");
             let parsed = parse(line.split_whitespace()).ok();
-            parsed.map(|(_, flags, _)| (flags.yes, flags.json))
+            parsed.map(|(_, flags)| (flags.removal.yes, flags.removal.json))
         };
         for command in ["start", "resume", "recover"] {
             assert_eq!(flags(command, ""), Some((false, false)));

@@ -199,7 +199,7 @@ impl Deployment {
             self.name
         );
         async move {
-            let (command, flags, _) = cli::parse(line.split(' ')).unwrap();
+            let (command, cli::Flags { removal: flags, .. }) = cli::parse(line.split(' ')).unwrap();
             let result = match command {
                 Command::Describe(args) => Box::pin(operate::describe(&args)).await,
                 Command::Start(args) => Box::pin(operate::start_with(&args, flags)).await,

@@ -1,12 +1,11 @@
 //! The command line of `init`. Must not read files.
 
-use std::ffi::OsString;
 use std::path::PathBuf;
 
-use clap::{ArgMatches, Args, Command, CommandFactory, FromArgMatches};
+use clap::{ArgMatches, Args, Command, FromArgMatches};
 
+use crate::cli::ConfigArgs;
 use crate::cli::selection::topic_list;
-use crate::cli::{Cli, ConfigArgs};
 use crate::config::{Server, split_servers};
 use crate::domain::address::{Address, BadAddress};
 
@@ -123,12 +122,9 @@ impl FromArgMatches for InitArgs {
 }
 
 impl InitFlags {
-    /// The flags of a whole command line; none if it is not a valid call of `init`.
-    pub fn of<T: Into<OsString> + Clone>(words: impl IntoIterator<Item = T>) -> Self {
-        let matches = Cli::command().try_get_matches_from(words).ok();
-        let own = matches
-            .as_ref()
-            .and_then(|all| all.subcommand_matches("init"));
+    /// The flags in `matches`, if its subcommand is `init`.
+    pub(in crate::cli) fn from_matches(matches: &ArgMatches) -> Self {
+        let own = matches.subcommand_matches("init");
         let line = own.and_then(|own| Line::from_arg_matches(own).ok());
         line.map(|line| line.split().1).unwrap_or_default()
     }
@@ -175,7 +171,10 @@ fn pair(text: &str) -> Result<(String, String), String> {
 
 #[cfg(test)]
 mod tests {
+    use clap::CommandFactory;
+
     use super::*;
+    use crate::cli::Cli;
 
     #[test]
     fn addresses_have_commas_spaces_and_protocols() {
@@ -191,7 +190,7 @@ mod tests {
         ];
         let matches = Cli::command().try_get_matches_from(line).unwrap();
         let args = InitArgs::from_arg_matches(matches.subcommand_matches("init").unwrap());
-        let (args, flags) = (args.unwrap(), InitFlags::of(line));
+        let (args, flags) = (args.unwrap(), InitFlags::from_matches(&matches));
         let found: Vec<String> = args.source.iter().map(Address::to_string).collect();
         assert_eq!(found, ["a:1", "b:2", "c:3", "d:4"]);
         assert_eq!(flags.source_schemes, ["SSL"]);
