@@ -52,7 +52,7 @@ impl Upstream {
             };
             while is_behind() && changes.changed().await.is_ok() {}
         };
-        timeout(CATCH_UP_TIMEOUT, reading).await.ok();
+        timeout(CATCH_UP_TIMEOUT, Box::pin(reading)).await.ok();
     }
 
     /// See [`ReadModel::has_copied_into`].

@@ -170,7 +170,7 @@ impl TokenSource {
     ) -> Result<(Secret, Instant), TokenError> {
         let late = || format!("nothing within {:?}", self.timeout);
         let (token, lifetime) = match &self.origin {
-            Origin::Endpoint(endpoint) => endpoint.obtain(secret).await?,
+            Origin::Endpoint(endpoint) => Box::pin(endpoint.obtain(secret)).await?,
             Origin::Cloud(cloud) => {
                 let made = timeout(self.timeout, Box::pin(cloud.token(broker, wall_clock()))).await;
                 made.map_err(|_| TokenError::Cloud(late()).at("the cloud"))??
