@@ -314,6 +314,15 @@ fn completed(example: &str) -> String {
 
 #[test]
 fn every_configuration_is_one_that_the_program_takes() {
+    // Properties files are read with the configuration, so the files of the examples must exist.
+    let kafka = tempfile::tempdir().unwrap();
+    for (name, prefix) in [("client.properties", ""), ("mm2.properties", "primary.")] {
+        fs::write(
+            kafka.path().join(name),
+            format!("{prefix}security.protocol=SSL"),
+        )
+        .unwrap();
+    }
     let (mut faults, mut seen) = (Vec::new(), 0);
     for (name, page) in pages() {
         let (_, blocks) = parted(&page);
@@ -321,7 +330,8 @@ fn every_configuration_is_one_that_the_program_takes() {
             seen += 1;
             // A file for --command-config has keys and no table.
             let fault = if block.lines().any(|line| line.starts_with('[')) {
-                Config::parse(&name, &completed(block)).err()
+                let text = completed(block).replace("/etc/kafka", kafka.path().to_str().unwrap());
+                Config::parse(&name, &text).err()
             } else {
                 let file = tempfile::NamedTempFile::new().unwrap();
                 fs::write(file.path(), block).unwrap();

@@ -223,8 +223,8 @@ impl AppendFailure {
 fn fill_denial(offset: i64, code: i16) -> String {
     if code == UNSUPPORTED_VERSION {
         return format!(
-            "the destination does not support WriteTxnMarkers, which truemirror needs to fill offset {offset}; \
-             use a destination with this request (Apache Kafka 2.8 or later), or exclude the topic"
+            "the destination does not support WriteTxnMarkers, which truemirror needs to fill offset {offset}; exclude \
+             the topic, or choose a destination with this request (Apache Kafka 2.8 or later)"
         );
     }
     format!(
