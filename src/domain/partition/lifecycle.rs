@@ -501,9 +501,17 @@ impl<T: TimePoint> Lifecycle<T> {
             (None, _) => Shortfall::Other(format!("the partition was {before}")),
         };
         // STOPPING has replaced the record of an earlier owner's failure, which may have been a difference.
-        let is_countable = before != PartitionState::Failed
-            || self.state != State::Unknown
-            || self.differs_from.is_some();
+        let knows_failure = match &self.state {
+            State::Unknown
+            | State::Draining {
+                after: After::StandAside,
+                ..
+            } => false,
+            State::Failed(failure) => failure.written,
+            _ => true,
+        };
+        let is_countable =
+            before != PartitionState::Failed || knows_failure || self.differs_from.is_some();
         let is_aligned = now.machine.is_positioned() && now.is_held();
         // Only a request during the stop shows that the source is gone.
         self.state = self.state.stopping(before, is_aligned, true, now.time);
@@ -602,6 +610,7 @@ mod tests {
         let mut recorded = Recorded::default();
         recorded.read(PartitionValue {
             state: recorded_state,
+            previous_state: PartitionState::Failed,
             ..PartitionValue::default()
         });
         let topic = TopicEntry {
@@ -746,6 +755,30 @@ mod tests {
         ] {
             let case = format!("{state:?} {event:?}");
             assert_eq!(on(state, recorded, event), (shown, effects), "{case}");
+        }
+    }
+
+    /// A log that differs can be longer than its source and still lack records.
+    #[test]
+    fn a_stop_counts_missing_records_only_after_a_failure_that_its_owner_knows() {
+        let waiting_for_repair = State::Failed(Failure {
+            reason: WAITS_FOR_RECREATION.to_owned(),
+            way_out: Recovery::Operator,
+            written: false,
+        });
+        for (state, counts) in [
+            (retried_at(11), true),
+            (State::Unknown, false),
+            (State::Unknown.draining(After::StandAside), false),
+            (waiting_for_repair, false),
+        ] {
+            let case = format!("{state:?}");
+            let (_, effects) = on(state, PartitionState::Stopping, Event::Reconcile);
+            assert!(
+                matches!(effects[0], Effect::LeaveBehind(_)),
+                "{case}: {effects:?}"
+            );
+            assert_eq!(effects.contains(&Effect::CountMissing), counts, "{case}");
         }
     }
 
