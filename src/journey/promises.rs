@@ -1,6 +1,7 @@
 //! The facts that must hold between a source and its copy. Reads the clusters directly, not through truemirror.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 use std::sync::Arc;
 
 use super::applications::{Applications, GROUPS, Numbers, number, numbers};
@@ -34,28 +35,34 @@ impl Pair<'_> {
 
     /// The last stable offsets of the source.
     pub(super) fn source_ends(&self) -> Vec<(TopicPartition, i64)> {
+        let logs = self.source_logs().into_iter();
+        logs.map(|(one, log)| (one, log.end)).collect()
+    }
+
+    /// The decided offsets of each log of the source.
+    pub(super) fn source_logs(&self) -> Vec<(TopicPartition, Range<i64>)> {
         let mut source = self.source.state();
-        let ends = self
+        let logs = self
             .applications
             .partitions()
             .into_iter()
             .filter_map(|one| {
-                let end = source
-                    .partition(&one.topic, one.partition)
-                    .ok()?
-                    .log
-                    .last_stable();
-                Some((one, end))
+                let log = &source.partition(&one.topic, one.partition).ok()?.log;
+                Some((one, log.start()..log.last_stable()))
             });
-        ends.collect()
+        logs.collect()
     }
 
-    /// The topics in which the source's offsets behind `ends` can have ended a difference. A later record of a key makes a record on one
-    /// side a matter of compaction, and an aborted record equals a control record of the copy.
-    pub(super) fn may_have_converged(&self, ends: &[(TopicPartition, i64)]) -> BTreeSet<Arc<str>> {
+    /// The topics in which a change of the source's `logs` can have ended a difference. A later record of a key makes a record on one side
+    /// a matter of compaction, and an aborted record equals a control record of the copy. The middle of a chain follows the log start of
+    /// its own source late, so it can remove the records that differ.
+    pub(super) fn may_have_converged(
+        &self,
+        logs: &[(TopicPartition, Range<i64>)],
+    ) -> BTreeSet<Arc<str>> {
         let mut source = self.source.state();
         let mut topics = BTreeSet::new();
-        for (one, end) in ends {
+        for (one, Range { start, end }) in logs {
             let Ok(found) = source.partition(&one.topic, one.partition) else {
                 continue;
             };
@@ -65,8 +72,9 @@ impl Pair<'_> {
                 .committed()
                 .iter()
                 .all(|record| record.offset != *end);
-            if found.log.end() > *end
-                && (is_hidden || configs["cleanup.policy"].contains("compact"))
+            if found.log.start() > *start
+                || found.log.end() > *end
+                    && (is_hidden || configs["cleanup.policy"].contains("compact"))
             {
                 topics.insert(Arc::clone(&one.topic));
             }

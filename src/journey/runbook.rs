@@ -156,7 +156,7 @@ impl<'w> Operator<'w> {
                 is_quiet, "the operator starts a mirror"
             );
             let policy = mirror.borrow().settings().on_divergence;
-            let planned_ends = self.check(mirror, |pair| pair.source_ends());
+            let planned_logs = self.check(mirror, |pair| pair.source_logs());
             let planning = mirror.borrow().plan();
             let mut announced = Announcements::of_plan(&planning.await);
             mirror.borrow_mut().is_installed = true;
@@ -168,7 +168,7 @@ impl<'w> Operator<'w> {
             );
             // An upload of an earlier round is an obstacle too. The operator has then changed the policy for which the plan was made.
             let has_obstacle = has_obstacle || mirror.borrow().settings().on_divergence != policy;
-            let outdated = self.check(mirror, |pair| pair.may_have_converged(&planned_ends));
+            let outdated = self.check(mirror, |pair| pair.may_have_converged(&planned_logs));
             assert!(
                 !is_quiet || has_obstacle || announced.are(&destroyed, &outdated),
                 "the plan is wrong: it has {announced:?}, and the run {destroyed:?}"
