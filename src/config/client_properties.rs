@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use tracing::info;
 
-use super::client_settings::{OPTION, Setting, Settings, is_name, is_security_key};
+use super::client_settings::{HOST_NAMES, OPTION, Setting, Settings, is_name, is_security_key};
 use super::cloud::{AwsLogin, CloudProvider};
 use super::document::ConfigErrors;
 use super::jaas::Jaas;
@@ -15,7 +15,9 @@ use super::{
     ClientTls, Identity, Login, Oauth, OauthClient, Sasl, SecretSource, Security, TokenOrigin,
 };
 
-/// Beginnings of security keys that change nothing for us: they tune Java, or belong to brokers or to Kerberos.
+const PROTOCOL: &str = "security.protocol";
+
+/// Beginnings of security keys without effect here: they tune Java, or belong to brokers or to Kerberos.
 const WITHOUT_EFFECT: &[&str] = &[
     "enable.sasl.oauthbearer.unsecure.jwt",
     "jaas:awsDebugCreds",
@@ -139,15 +141,11 @@ fn listing(keys: &[String], properties: &Properties) -> String {
 
 /// Whether there is TLS, and whether there is a login.
 fn read_protocol(settings: &mut Settings<'_>) -> (bool, bool) {
-    const KEY: &str = "security.protocol";
-    let Some(protocol) = settings.take(&[KEY]) else {
-        let left = settings.left();
-        let mut prefixes = left.iter().filter_map(|key| key.strip_suffix(KEY));
-        if let Some(prefix) = prefixes.find(|prefix| is_name(prefix)) {
-            let remedy = format!(
-                "the file has {prefix}{KEY}: to use these keys, set properties_prefix = {prefix:?} in the security table"
-            );
-            settings.report_missing(KEY, &remedy);
+    const PROTOCOLS: &str = "PLAINTEXT, SSL, SASL_PLAINTEXT or SASL_SSL";
+    settings.refuse_empty(PROTOCOL, PROTOCOLS);
+    let Some(protocol) = settings.take(&[PROTOCOL]) else {
+        if let Some(remedy) = settings.left().iter().find_map(|key| protocol_remedy(key)) {
+            settings.report_missing(PROTOCOL, &remedy);
         }
         return (false, false);
     };
@@ -157,10 +155,26 @@ fn read_protocol(settings: &mut Settings<'_>) -> (bool, bool) {
         "SASL_PLAINTEXT" => (false, true),
         "SASL_SSL" => (true, true),
         _ => {
-            settings.refuse_value(&protocol, "PLAINTEXT, SSL, SASL_PLAINTEXT or SASL_SSL");
+            settings.refuse_value(&protocol, PROTOCOLS);
             (false, false)
         }
     }
+}
+
+/// The remedy if `key` looks like the protocol. Without it such a file would mean PLAINTEXT.
+fn protocol_remedy(key: &str) -> Option<String> {
+    let dotted = key.to_ascii_lowercase().replace(['_', '-'], ".");
+    if !is_name(key) || !(dotted == "protocol" || dotted.ends_with(PROTOCOL)) {
+        return None;
+    }
+    Some(match key.strip_suffix(PROTOCOL) {
+        Some(prefix) => format!(
+            "the file has {key}: to use these keys, set properties_prefix = {prefix:?} in the security table"
+        ),
+        None => format!(
+            "the file has {key}, which is no key of Kafka, allowed: only Kafka's keys in a properties file, and none of them in TOML"
+        ),
+    })
 }
 
 /// Takes a setting that must have one of the values `allowed`, in any case.
@@ -176,7 +190,6 @@ fn take_one_of(settings: &mut Settings<'_>, names: &[&str], allowed: &[&str]) ->
 }
 
 fn read_tls(settings: &mut Settings<'_>) -> ClientTls {
-    const HOST_NAMES: &str = "ssl.endpoint.identification.algorithm";
     let protocols = ["TLS", "SSL", "TLSv1.2", "TLSv1.3"];
     take_one_of(settings, &["ssl.protocol"], &protocols);
     if let Some(versions) = settings.take(&["ssl.enabled.protocols"])
@@ -190,6 +203,8 @@ fn read_tls(settings: &mut Settings<'_>) -> ClientTls {
         &["enable.ssl.certificate.verification"],
         &["true"],
     );
+    // Java refuses an empty path too. Here it would mean the authorities of the system.
+    settings.refuse_empty("ssl.truststore.location", "the path of a trust store");
     // Java switches the check off by an empty value, librdkafka by "none".
     let verify_hostname = !settings.has(HOST_NAMES)
         || take_one_of(settings, &[HOST_NAMES], &["https", "none"]).as_deref() == Some("https");
@@ -246,11 +261,13 @@ fn file_or_pem(
     if let Some(pem) = &pem {
         settings.refuse_both(&file, pem);
     }
-    // Later errors show the path.
-    if file.text.contains("-----BEGIN")
-        || file.text.contains(".password") && file.text.contains('=')
-    {
-        settings.refuse(&file, "has more than the path of a file");
+    // Later errors show the path, and a stray backslash joins it with the secret of the next line.
+    let has = |part: &str| file.text.contains(part);
+    let has_setting = has("=") && ["ssl.", "sasl.", "password"].into_iter().any(has);
+    if has_setting || has("-----BEGIN") || has("\0") {
+        let message =
+            "has more than the path of a file; look for a backslash at the end of its line";
+        settings.refuse(&file, message);
     }
     let password = password.map(Setting::location);
     Some(Location::store(file.text.as_str().into(), password).into_path())
@@ -612,6 +629,16 @@ mod tests {
         for (start, text, wanted) in [
             ("", "security.protocol=TLS", "security.protocol: found TLS"),
             ("", "security.protcol=SSL", "security.protcol: would change"),
+            ("", "security.protocol=", "security.protocol: is empty"),
+            ("", "protocol = \"SSL\"", "has protocol, which is no key"),
+            ("", "KAFKA_SECURITY_PROTOCOL=SSL", "is no key of Kafka"),
+            (TLS, "ssl.truststore.location=", "location: is empty"),
+            (TLS, "ssl.ca.location=\\u0000{}", "more than the path"),
+            (
+                TLS,
+                "ssl.truststore.location=a\\\nsasl.jaas.config=M required password=hunter2;",
+                "more than the path",
+            ),
             ("", "a.security.protocol=SSL", "properties_prefix = \"a.\""),
             (
                 TLS,
@@ -740,6 +767,16 @@ mod tests {
         assert!(said.starts_with(wanted), "{said}");
         let said = summary(text, "e.").unwrap_err();
         assert!(said.contains("no key begins with \"e.\""), "{said}");
+    }
+
+    #[test]
+    fn one_client_of_mirrormaker_cannot_switch_off_the_check_of_host_names() {
+        let line = |client: &str| format!("a.{client}.{HOST_NAMES}=\n");
+        let one = format!("{TLS}{}", line("producer"));
+        let said = summary(&one, "a.").unwrap_err();
+        assert!(said.contains("only for some clients"), "{said}");
+        let all = format!("{one}{}{}", line("consumer"), line("admin"));
+        assert_eq!(summary(&all, "a.").as_deref(), Ok("SSL any-host"));
     }
 
     #[test]

@@ -13,6 +13,9 @@ use super::properties::Properties;
 /// In front of the name of a setting that is an option of the login module.
 pub(super) const OPTION: &str = "jaas:";
 
+/// The key that can switch off the check of host names.
+pub(super) const HOST_NAMES: &str = "ssl.endpoint.identification.algorithm";
+
 /// A setting that is not empty.
 pub(super) struct Setting {
     pub(super) text: Zeroizing<String>,
@@ -105,7 +108,7 @@ impl<'p> Settings<'p> {
             });
         let names: BTreeSet<&str> = names.filter(|name| is_security_key(name)).collect();
         for name in names {
-            let mut keys = CLIENTS.iter().filter_map(|client| {
+            let keys = CLIENTS.iter().filter_map(|client| {
                 let keys = [
                     format!("{prefix}{client}{name}"),
                     format!("{prefix}{name}"),
@@ -113,14 +116,24 @@ impl<'p> Settings<'p> {
                 ];
                 keys.into_iter().find(|key| properties.get(key).is_some())
             });
-            let Some(first) = keys.next() else { continue };
-            if let Some(other) = keys.find(|key| properties.get(key) != properties.get(&first)) {
+            let keys: Vec<String> = keys.collect();
+            let Some(first) = keys.first() else { continue };
+            let value = properties.get(first);
+            if let Some(other) = keys.iter().find(|key| properties.get(key) != value) {
                 let message = format!(
                     "differs from {first}, allowed: one value, because truemirror has one login for all requests to a cluster"
                 );
-                self.report(other, &message);
+                self.report(other.clone(), &message);
+            } else if name == HOST_NAMES
+                && keys.len() < CLIENTS.len()
+                && !value.is_some_and(|value| value.eq_ignore_ascii_case("https"))
+            {
+                let message = format!(
+                    "switches off the check of host names only for some clients, allowed: {prefix}{name} for all, or no such key"
+                );
+                self.report(first.clone(), &message);
             }
-            self.select(name, &first);
+            self.select(name, first);
         }
     }
 
@@ -129,7 +142,7 @@ impl<'p> Settings<'p> {
         self.left.contains_key(name)
     }
 
-    /// Takes a setting that has several spellings. As in Kafka, an empty value is no value.
+    /// Takes a setting that has several spellings. An empty value counts as no value.
     pub(super) fn take(&mut self, names: &[&str]) -> Option<Setting> {
         let mut found: Option<Setting> = None;
         for name in names {
@@ -180,6 +193,17 @@ impl<'p> Settings<'p> {
         let text = setting.text.as_str();
         let found = if is_name(text) { text } else { "another value" };
         self.refuse(setting, &format!("found {found}, allowed: {allowed}"));
+    }
+
+    /// Records a fault if the setting is there and empty, such as by an empty variable.
+    pub(super) fn refuse_empty(&mut self, name: &str, allowed: &str) {
+        if let Some(mut origin) = self.left.get(name).cloned()
+            && origin
+                .value_in(self.properties)
+                .is_ok_and(|text| text.is_empty())
+        {
+            self.report(origin.name(), &format!("is empty, allowed: {allowed}"));
+        }
     }
 
     /// Records that two settings exclude each other.

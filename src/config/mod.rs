@@ -476,15 +476,16 @@ impl Security {
     /// All faults of the file.
     pub fn load(path: &Path) -> Result<Self, ConfigErrors> {
         let (file, bytes) = read_bytes(path)?;
+        let text = decode(&bytes).map_err(|why| unreadable(&file, &why));
+        let as_toml = text.and_then(|text| Self::parse(&file, &text));
         match Properties::parse(&bytes) {
+            // A line of a long TOML text can look like a key of Kafka.
+            _ if as_toml.is_ok() => as_toml,
             Ok(all) if client_properties::is_of_kafka(&all) => {
                 client_properties::read(path, &all, "")
             }
             Err(why) if file.ends_with(".properties") => Err(unreadable(&file, &why)),
-            _ => {
-                let text = decode(&bytes).map_err(|why| unreadable(&file, &why))?;
-                Self::parse(&file, &text)
-            }
+            _ => as_toml,
         }
     }
 

@@ -46,6 +46,18 @@ fn a_file_is_the_same_in_a_table_and_as_command_config_however_it_was_saved() {
 }
 
 #[test]
+fn a_toml_file_with_a_dotted_word_never_becomes_plaintext() {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    let load = |text: &str| {
+        std::fs::write(file.path(), format!("protocol = 'SSL'\n{text}")).unwrap();
+        Security::load(file.path()).map(|security| security.protocol())
+    };
+    assert_eq!(load("ca_file = '''\nca.pem\n'''"), Ok("SSL"));
+    let said = load("ssl.ca.location = 'ca.pem'").unwrap_err().to_string();
+    assert!(said.contains("has protocol, which is no key"), "{said}");
+}
+
+#[test]
 fn a_changed_password_is_read_without_a_reload() {
     let dir = tempfile::tempdir().unwrap();
     let (file, secrets) = (dir.path().join("mm2"), dir.path().join("secrets"));
