@@ -39,7 +39,7 @@ pub use self::filter::{NameFilter, NamePatterns};
 pub(crate) use self::keys::is_topic_name;
 pub(crate) use self::lists::split_list;
 pub(crate) use self::location::Location;
-pub(crate) use self::properties::{Properties, read_limited};
+pub(crate) use self::properties::{Properties, read_limited, refuse_pipe};
 pub use self::security::{
     ClientTls, Identity, Login, Oauth, OauthClient, Sasl, SecretSource, Security, ServerTls,
     TokenOrigin,
@@ -482,6 +482,7 @@ impl Security {
             // A line of a long TOML text can look like a key of Kafka.
             _ if as_toml.is_ok() => as_toml,
             Ok(all) if client_properties::is_of_kafka(&all) => {
+                refuse_pipe(path).map_err(|why| unreadable(&file, &why))?;
                 client_properties::read(path, &all, "")
             }
             Err(why) if file.ends_with(".properties") => Err(unreadable(&file, &why)),

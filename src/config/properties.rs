@@ -3,6 +3,7 @@
 use std::fmt;
 use std::fs::File;
 use std::io::{self, Read as _};
+use std::os::unix::fs::FileTypeExt as _;
 use std::path::{Path, PathBuf};
 
 use indexmap::IndexMap;
@@ -40,7 +41,8 @@ pub(crate) struct PropertiesError {
 impl Properties {
     /// Reads the file at `path`.
     pub(crate) fn read(path: &Path) -> Result<Self, PropertiesError> {
-        let bytes = read_limited(path, LARGEST_BYTES).map_err(|error| error.to_string());
+        let bytes = refuse_pipe(path).and_then(|()| read_limited(path, LARGEST_BYTES));
+        let bytes = bytes.map_err(|error| error.to_string());
         let parsed = bytes.and_then(|bytes| Self::parse(&bytes));
         parsed.map_err(|cause| PropertiesError {
             path: path.to_owned(),
@@ -94,6 +96,15 @@ impl Properties {
         let entries = self.entries.iter();
         entries.map(|(key, value)| (key.as_str(), value.trim_ascii()))
     }
+}
+
+/// A pipe gives its content once, and opening it can block for ever.
+pub(crate) fn refuse_pipe(path: &Path) -> io::Result<()> {
+    if path.metadata()?.file_type().is_fifo() {
+        let message = "it is a pipe, and truemirror reads it more than once; use a regular file";
+        return Err(io::Error::other(message));
+    }
+    Ok(())
 }
 
 /// Reads a file that may hold secrets. A file above `largest_bytes`, a whole number of MiB, is an error.

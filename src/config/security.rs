@@ -81,11 +81,11 @@ pub enum SecretSource {
 }
 
 impl SecretSource {
-    /// The file, if it is one.
+    /// The file, if the secret is the whole content of one.
     pub fn file(&self) -> Option<&Path> {
         match self {
-            Self::File(path) => Some(path),
-            Self::Env(_) => None,
+            Self::File(path) if matches!(Location::of(path), Location::File(_)) => Some(path),
+            Self::File(_) | Self::Env(_) => None,
         }
     }
 
@@ -444,9 +444,12 @@ fn read_identity(section: &Section<'_>) -> Option<Identity> {
 }
 
 pub(super) fn path(section: &Section<'_>, key: &'static str) -> Option<PathBuf> {
-    section
-        .optional_text(key)
-        .map(|text| PathBuf::from(text.text))
+    let found = section.optional_text(key)?;
+    // A NUL marks a path that stands for a `Location`.
+    if found.text.contains('\0') {
+        section.report(key, found.at, "has a NUL, allowed: the path of a file");
+    }
+    Some(found.text.into())
 }
 
 /// Reads the place of a secret. The configuration file itself never has secrets.

@@ -1,6 +1,7 @@
 //! Reads certificates and keys from PEM files, stores and properties files, decrypts keys, and reads the name and the expiry date of a
 //! certificate. Must not decide which certificates are trusted.
 
+use std::io;
 use std::path::Path;
 
 use base64::Engine as _;
@@ -14,7 +15,7 @@ use zeroize::Zeroizing;
 use super::secret::{Secret, read_secret_at};
 use super::store::{self, Chain};
 use super::watched::FileError;
-use crate::config::{Identity, Location, SecretSource, decode, read_limited};
+use crate::config::{Identity, Location, SecretSource, decode, read_limited, refuse_pipe};
 use crate::domain::error_chain::chain;
 
 /// The largest certificate file or store that is read. The authorities that a system trusts take about 200 KiB.
@@ -48,7 +49,7 @@ impl CertificateFacts {
 /// Reads the certificates of a PEM file, of a directory of PEM files, or of a trust store. No certificate is an error.
 pub(super) fn read_certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, FileError> {
     let location = Location::of(path);
-    if path.is_dir() {
+    if matches!(location, Location::File(_)) && path.is_dir() {
         let found = rustls_native_certs::load_certs_from_paths(None, Some(path)).certs;
         let found = Some(found).filter(|found| !found.is_empty());
         return found.ok_or_else(|| content(&location, "is a directory without certificates"));
@@ -145,8 +146,11 @@ fn read_content(location: &Location) -> Result<Zeroizing<Vec<u8>>, FileError> {
         let text = read_secret_at(location).map_err(|error| FileError::new(&error))?;
         return Ok(with_line_breaks(text.expose()));
     };
-    let bytes = read_limited(file, LARGEST_BUNDLE_BYTES)
-        .map_err(|error| content(location, &format!("cannot be read: {error}")))?;
+    let unreadable = |error: io::Error| content(location, &format!("cannot be read: {error}"));
+    if location.password().is_some() {
+        refuse_pipe(file).map_err(unreadable)?;
+    }
+    let bytes = read_limited(file, LARGEST_BUNDLE_BYTES).map_err(unreadable)?;
     // Without a byte-order mark the bytes stay as they are, because comments in a PEM file may have any encoding.
     if store::is_store(&bytes) || !matches!(bytes.first(), Some(0xef | 0xfe | 0xff)) {
         return Ok(bytes);

@@ -1,6 +1,8 @@
 //! Security tables that name a properties file or a store. Must not need a broker.
 
-use std::path::Path;
+use std::io::Write as _;
+use std::os::fd::AsRawFd as _;
+use std::path::{Path, PathBuf};
 
 use truemirror::config::{Sasl, Security};
 use truemirror::security::read_secret;
@@ -19,6 +21,7 @@ fn login(security: &Security) -> String {
     let Some(Sasl::Plain(login)) = &security.sasl else {
         panic!("{security:?}");
     };
+    assert_eq!(login.password.file(), None);
     let password = read_secret(&login.password).unwrap();
     format!("{} {}", login.username, password.expose())
 }
@@ -58,6 +61,20 @@ fn a_toml_file_with_a_dotted_word_never_becomes_plaintext() {
 }
 
 #[test]
+fn a_pipe_is_refused_because_the_password_is_read_again() {
+    let (reader, mut writer) = std::io::pipe().unwrap();
+    writer.write_all(CLIENT.as_bytes()).unwrap();
+    drop(writer);
+    let pipe = PathBuf::from(format!("/dev/fd/{}", reader.as_raw_fd()));
+    for said in [
+        table(&pipe, "").unwrap_err(),
+        Security::load(&pipe).unwrap_err().to_string(),
+    ] {
+        assert!(said.contains("it is a pipe"), "{said}");
+    }
+}
+
+#[test]
 fn a_changed_password_is_read_without_a_reload() {
     let dir = tempfile::tempdir().unwrap();
     let (file, secrets) = (dir.path().join("mm2"), dir.path().join("secrets"));
@@ -94,6 +111,7 @@ fn faults_name_the_table_the_file_and_the_key() {
         "{said}"
     );
     for (keys, wanted) in [
+        ("ca_file = \"\\u0000{}\"", "ca_file: has a NUL"),
         (
             "properties_prefix = \"a.\"",
             "has no effect without properties_file",
