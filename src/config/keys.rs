@@ -391,7 +391,10 @@ fn read_acls(section: &Section<'_>) -> AclFilter {
     const KEY: &str = "include";
     let mut filter = AclFilter::default();
     for text in section.texts(KEY, &[]) {
-        if let Err(reason) = filter.push(&text.text) {
+        if let Err(mut reason) = filter.push(&text.text) {
+            if text.text.contains('=') && !text.text.contains(';') {
+                reason.push_str("; a principal with commas needs a list in brackets");
+            }
             let message = format!(
                 "found {:?} ({reason}), allowed: resourceType;resourceName;operation;permissionType;principal, where * matches \
                  everything, fields at the end can be omitted, and name and principal are regular expressions for the whole text, such as \

@@ -1,5 +1,5 @@
-//! Reads passwords, keys and tokens from files, properties files and environment variables. A secret is wiped from memory when it is dropped, and
-//! never printed. Must not store secrets.
+//! Reads passwords, keys and tokens from files, properties files and environment variables. A secret is wiped from memory when it is
+//! dropped, and never printed. Must not store secrets.
 
 use std::fmt;
 use std::fs::File;

@@ -13,6 +13,8 @@ use super::jks::{self, Jks};
 
 const JCEKS_MAGIC: &[u8] = b"\xce\xce\xce\xce";
 const WRONG_PASSWORD: &str = "cannot be opened: the password is wrong, or the store is damaged";
+const NO_PASSWORD: &str = "needs a password, and none is set: set truststore_password_file or keystore_password_file (in a properties \
+                           file: ssl.truststore.password or ssl.keystore.password)";
 const UNSUPPORTED: &str = "has a format or a cipher that truemirror does not support: convert it with keytool -importkeystore \
                            -deststoretype PKCS12";
 
@@ -65,7 +67,7 @@ pub(super) fn identity(
         let keys = entries.iter();
         let (key, chain) = only(keys.filter_map(|one| Some((one.key?, &one.certificates))))?;
         let password = key_password.or(password);
-        let password = password.ok_or("needs a password, and none is set")?;
+        let password = password.ok_or(NO_PASSWORD)?;
         let key = jks::decrypt_key(key, password).ok_or(
             "has a key that cannot be decrypted: the password of the key is wrong (key_password_file, ssl.key.password)",
         )?;
@@ -115,13 +117,16 @@ fn open_pkcs12(bytes: &[u8], password: Option<&str>) -> Result<Pkcs12Archive, &'
     let archive = Pkcs12Archive::from_pkcs12(bytes, password.unwrap_or_default());
     archive.map_err(|error| match error {
         Pkcs12Error::MacError(_) | Pkcs12Error::Pkcs5Error(_) | Pkcs12Error::UnpadError => {
-            password.map_or("needs a password, and none is set", |_| WRONG_PASSWORD)
+            password.map_or(NO_PASSWORD, |_| WRONG_PASSWORD)
         }
         Pkcs12Error::UnsupportedEncryptionScheme
         | Pkcs12Error::UnsupportedMacAlgorithm
         | Pkcs12Error::UnsupportedContentType
-        | Pkcs12Error::UnsupportedCertificateType
-        | Pkcs12Error::InvalidParameters => UNSUPPORTED,
+        | Pkcs12Error::UnsupportedCertificateType => UNSUPPORTED,
+        Pkcs12Error::InvalidParameters => {
+            "has cipher parameters that truemirror does not support, such as more than 1,000,000 iterations: convert it with keytool \
+             -importkeystore -deststoretype PKCS12"
+        }
         _ => "is a damaged PKCS12 store",
     })
 }
@@ -248,6 +253,7 @@ mod tests {
             ("key-keytool-old.p12", guess, None, "the password is wrong"),
             ("key-keytool-old.p12", None, None, "needs a password"),
             ("key-rc4.p12", SECRET, None, "does not support"),
+            ("trust-slow.p12", SECRET, None, "1,000,000 iterations"),
             ("trust.jceks", SECRET, None, "does not support"),
             ("trust.jks", SECRET, None, "has no private key"),
             ("two-keys.jks", SECRET, None, "several private keys"),

@@ -133,7 +133,7 @@ fn alert_message(alert: AlertDescription, shown: bool) -> &'static str {
     match alert {
         // Java sends `BadCertificate` where other servers send `CertificateRequired`.
         AlertDescription::CertificateRequired | AlertDescription::BadCertificate if !shown => {
-            "it requires a client certificate: set cert_file and key_file"
+            "it requires a client certificate: set cert_file and key_file, or keystore_file (in a properties file: ssl.keystore.location)"
         }
         AlertDescription::CertificateExpired => "our certificate has expired",
         AlertDescription::UnknownCA => {

@@ -191,14 +191,16 @@ fn remedy(error: &ConnectError) -> &'static str {
             "check that the host is up, that no firewall drops packets, and that connect_timeout is long enough"
         }
         ConnectError::Setup { .. } => {
-            "use the port of a broker, not of a controller, and set protocol to the security protocol of that listener"
+            "use the port of a broker, not of a controller, and set the security protocol of that listener: protocol in the \
+             security table, or security.protocol in its properties_file"
         }
         ConnectError::Tls { .. } | ConnectError::NoHandshake { .. } => {
-            "correct the keys of this side's security table: protocol, ca_file, cert_file, key_file"
+            "correct the protocol, the trusted authorities or the client certificate: in this side's security table, or \
+             security.protocol and ssl.* in its properties_file"
         }
         ConnectError::AnotherCluster { .. } => "make every address lead to brokers of one cluster",
         ConnectError::Login { .. } => {
-            "correct the keys of this side's security table: sasl_mechanism, username, and the secret itself"
+            "correct the mechanism, the user or the secret: in this side's security table, or sasl.* in its properties_file"
         }
         _ => "look at the broker's log",
     }
@@ -261,5 +263,32 @@ fn versions(connected: &Connected, label: &str, report: &mut CheckReport) {
     if complete && !connected.brokers.is_empty() {
         let found = format!("all {} APIs are supported", needs.len());
         report.ok(&check, label, found);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+    use crate::kafka::errors::LoginError;
+
+    #[test]
+    fn a_remedy_for_security_names_the_table_and_the_properties_file() {
+        let address: Address = "a:1".parse().unwrap();
+        for error in [
+            ConnectError::NoHandshake {
+                address: address.clone(),
+                after: Duration::ZERO,
+            },
+            ConnectError::Login {
+                address,
+                source: Box::new(LoginError::NotAsked),
+            },
+        ] {
+            let said = remedy(&error);
+            let names_both = said.contains("security table") && said.contains("properties_file");
+            assert!(names_both, "{said}");
+        }
     }
 }

@@ -81,7 +81,7 @@ impl Rows<'_> {
         match path.map(Location::of) {
             Some(Location::File(file)) => self.text(table, key, &file.to_string_lossy()),
             Some(Location::Store { file, password }) => {
-                let stem = if key == "ca_file" {
+                let stem = if key.ends_with("ca_file") {
                     "truststore"
                 } else {
                     "keystore"

@@ -90,6 +90,11 @@ fn servers_and_lists_are_read_as_kafka_users_type_them() {
             "does not replace ${...}: write the value itself",
         ),
         (topics, "include = ' , '", "is an empty list"),
+        (
+            topics,
+            "include = 'a'\n[mirror.acls]\ninclude = 'TOPIC;*;*;*;User:CN=a,OU=b'",
+            "a principal with commas needs a list",
+        ),
         (topics, &command("'a | b'"), "no shell runs it"),
         (
             topics,
