@@ -131,6 +131,13 @@ pub async fn init_with(args: &InitArgs, flags: &InitFlags) -> Result<Option<Conf
     }
     let mut files = Files::beside(path).map_err(refused)?;
 
+    // Before the first connection, because a key that is not taken can be the reason why it fails.
+    if let Some(from) = flags.from.as_ref().filter(|_| !request.notes.is_empty()) {
+        let (from, notes) = (from.display(), request.notes.join("\n  "));
+        print(&format!(
+            "not taken from {from}, or different:\n  {notes}\n"
+        ))?;
+    }
     let (destination, drafts) = Box::pin(complete(&request, prompt, &mut files)).await?;
     let text = configuration(&destination, &drafts);
     let config = Config::parse(&path.display().to_string(), &text)?;
@@ -148,11 +155,6 @@ pub async fn init_with(args: &InitArgs, flags: &InitFlags) -> Result<Option<Conf
     }
     if let Some(from) = &flags.from {
         let from = from.display();
-        let notes = request.notes.iter().map(|note| format!("  {note}\n"));
-        let notes = notes.collect::<Vec<_>>().concat();
-        if !notes.is_empty() {
-            print(&format!("not taken from {from}, or different:\n{notes}"))?;
-        }
         for (mirror, draft) in config.mirrors.iter().zip(&drafts) {
             copies::report(&config, mirror, draft, &destination).await?;
         }

@@ -42,7 +42,6 @@ impl Keys {
             ]);
             keys.login |= begins(&["sasl_", "oauth_", "username", "password_"]);
             if name == "protocol" {
-                keys.tls = text.ends_with("SSL");
                 keys.given = Some(text.clone());
             } else {
                 keys.set(name, text);

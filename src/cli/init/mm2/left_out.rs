@@ -27,6 +27,8 @@ const HANDLED: [&str; 19] = [
     "sync.topic.configs.enabled",
 ];
 
+const CLIENTS: [&str; 3] = ["producer.", "consumer.", "admin."];
+
 /// Parts of keys, and why truemirror does not take such a key. The first match counts.
 const REASONS: [(&[&str], &str); 8] = [
     (
@@ -68,7 +70,7 @@ const REASONS: [(&[&str], &str); 8] = [
         "truemirror needs no Kafka Connect",
     ),
     (
-        &["producer.", "consumer.", "admin."],
+        &CLIENTS,
         "truemirror has its own client; [mirror.fetch] and [mirror.append] tune it",
     ),
 ];
@@ -77,8 +79,7 @@ const REASONS: [(&[&str], &str); 8] = [
 const LONGEST_WORD: usize = 30;
 
 const OTHER: &str = "no equivalent";
-const SECURITY_OF_A_FLOW: &str =
-    "truemirror reads the security of a cluster only from keys with its alias in front";
+const UNREAD_SECURITY: &str = "truemirror reads the security of a cluster only from keys with its alias in front, such as ALIAS.security.protocol";
 
 /// A line for each reason, with its keys. Keys of other flows and clusters than `sources` and `target` are left out.
 pub(super) fn notes<'k>(
@@ -157,11 +158,14 @@ fn scoped<'k>(
 
 /// Why truemirror does not take the key; `None` if it does.
 fn reason(scope: Scope, name: &str) -> Option<&'static str> {
-    let is_security = ["security.protocol", "sasl.", "ssl."]
-        .iter()
-        .any(|part| name.contains(part));
-    if is_security {
-        return (scope == Scope::Flow).then_some(SECURITY_OF_A_FLOW);
+    const SECURITY: [&str; 3] = ["security.protocol", "sasl.", "ssl."];
+    if SECURITY.iter().any(|part| name.contains(part)) {
+        let of_client = CLIENTS.iter().find_map(|client| name.strip_prefix(client));
+        let own = of_client
+            .filter(|_| scope == Scope::Cluster)
+            .unwrap_or(name);
+        let is_read = scope != Scope::Flow && SECURITY.iter().any(|start| own.starts_with(start));
+        return (!is_read).then_some(UNREAD_SECURITY);
     }
     let is_taken = name.starts_with("config.providers")
         || (scope != Scope::Cluster && HANDLED.contains(&name))
@@ -205,6 +209,10 @@ mod tests {
                 "eu->us.consumer.sasl.jaas.config",
                 "only from keys with its alias",
             ),
+            ("eu.admin.security.protocol", ""),
+            ("consumer.security.protocol", "only from keys"),
+            ("source.cluster.security.protocol", "only from keys"),
+            ("us.producer.override.sasl.mechanism", "only from keys"),
             ("eu->usa.enabled", "eu->usa.enabled: no equivalent"),
             ("MIIEvQIBADANBgkq", "1 line without a key of Kafka"),
         ] {

@@ -229,7 +229,12 @@ impl<'f> FlowKeys<'f> {
 
     fn keeps_names(&self) -> bool {
         let policy = self.get("replication.policy.class").unwrap_or_default();
-        policy.ends_with("IdentityReplicationPolicy") || policy.ends_with("LegacyReplicationPolicy")
+        // Before Kafka 3.0 an empty alias with an empty separator was the way to keep names.
+        let has_no_prefix =
+            self.separator().is_empty() && self.get("source.cluster.alias") == Some("");
+        has_no_prefix
+            || policy.ends_with("IdentityReplicationPolicy")
+            || policy.ends_with("LegacyReplicationPolicy")
     }
 
     fn flow(&self, aliases: &[&str]) -> Result<Flow, String> {
@@ -283,7 +288,8 @@ impl<'f> FlowKeys<'f> {
             format!(".*{separator}checkpoints{separator}internal"),
             format!("(({aliases}){separator})*heartbeats"),
         ];
-        if !self.keeps_names() {
+        // Without a separator the pattern for the alias "us" would match "users".
+        if !self.keeps_names() && !separator.is_empty() {
             let target = escaped(self.target);
             patterns.push(format!("(({aliases}){separator})*{target}{separator}.*"));
         }
@@ -305,7 +311,7 @@ impl<'f> FlowKeys<'f> {
             self.source,
             self.separator()
         );
-        note(is_default, &renamed);
+        note(is_default && !self.keeps_names(), &renamed);
         note(
             !is_default && !self.keeps_names(),
             "replication.policy.class: truemirror runs no Java class; topics keep their names",
@@ -419,6 +425,19 @@ mod tests {
             settings.refresh_seconds,
         ];
         assert_eq!(numbers, [Some(3), Some(5), None]);
+    }
+
+    #[test]
+    fn an_empty_separator_excludes_no_topic_that_begins_like_the_target() {
+        for (more, prefix) in [("", Some("eu")), ("source.cluster.alias=", None)] {
+            let flow = flow(&format!("replication.policy.separator=;{more}"));
+            assert_eq!(flow.prefix.as_deref(), prefix);
+            let mut exclude = NamePatterns::default();
+            for text in &flow.settings.exclude {
+                exclude.push(text).unwrap();
+            }
+            assert!(!exclude.matches("users") && exclude.matches("heartbeats"));
+        }
     }
 
     #[test]
