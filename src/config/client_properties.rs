@@ -164,10 +164,8 @@ fn read_protocol(settings: &mut Settings<'_>) -> (bool, bool) {
 /// The remedy if `key` looks like the protocol. Without it such a file would mean PLAINTEXT.
 fn protocol_remedy(key: &str) -> Option<String> {
     let dotted = key.to_ascii_lowercase().replace(['_', '-'], ".");
-    if !is_name(key) || !(dotted == "protocol" || dotted.ends_with(PROTOCOL)) {
-        return None;
-    }
-    Some(match key.strip_suffix(PROTOCOL) {
+    let is_alike = dotted == "protocol" || dotted.ends_with(PROTOCOL);
+    (is_alike && is_name(key)).then(|| match key.strip_suffix(PROTOCOL) {
         Some(prefix) => format!(
             "the file has {key}: to use these keys, set properties_prefix = {prefix:?} in the security table"
         ),
@@ -203,7 +201,7 @@ fn read_tls(settings: &mut Settings<'_>) -> ClientTls {
         &["enable.ssl.certificate.verification"],
         &["true"],
     );
-    // Java refuses an empty path too. Here it would mean the authorities of the system.
+    // An empty path would mean the authorities of the system.
     settings.refuse_empty("ssl.truststore.location", "the path of a trust store");
     // Java switches the check off by an empty value, librdkafka by "none".
     let verify_hostname = !settings.has(HOST_NAMES)
