@@ -139,6 +139,14 @@ pub(crate) fn quoted(word: &str) -> String {
     if !word.is_empty() && word.chars().all(plain) && !word.ends_with(['.', ':']) {
         return word.to_owned();
     }
+    // A terminal acts on a pasted control character, also between quotes: it could drop the opening quote.
+    if word.contains(char::is_control) {
+        let escaped = word.bytes().map(|byte| match char::from(byte) {
+            c if plain(c) => c.to_string(),
+            _ => format!("\\{byte:03o}"),
+        });
+        return format!("$'{}'", escaped.collect::<String>());
+    }
     format!("'{}'", word.replace('\'', r"'\''"))
 }
 
@@ -185,6 +193,7 @@ mod tests {
             ("orders.diverged.", "'orders.diverged.'"),
             ("", "''"),
             ("a b;$(c)", "'a b;$(c)'"),
+            ("a\u{15}b'\n", r"$'a\025b\047\012'"),
         ] {
             assert_eq!(quoted(word), wanted);
         }

@@ -12,6 +12,7 @@ use crate::domain::topics::desired::may_be_mirrored;
 use crate::domain::topics::read_only::{ReadOnlyPolicy, probe_group, topic_of};
 use crate::kafka::acls::no_super_user;
 use crate::kafka::cluster::Side;
+use crate::kafka::tools::quoted;
 
 const CHECK: &str = "read_only";
 
@@ -104,8 +105,9 @@ fn warn_of_lockout(pair: &Pair<'_>, rules: &BTreeSet<AclRule>, report: &mut Chec
         );
         let remedy = format!(
             "nothing if allow.everyone.if.no.acl.found=false; else allow the readers first: {} --add --allow-principal \
-             \"User:${{READER:?}}\" --operation Read --topic {first}",
-            destination.tools.command("kafka-acls.sh")
+             \"User:${{READER:?}}\" --operation Read --topic {}",
+            destination.tools.command("kafka-acls.sh"),
+            quoted(first)
         );
         report.warn(CHECK, &mirror.name, found, remedy);
     }

@@ -12,6 +12,7 @@ use crate::domain::partition::{Failure, State};
 use crate::domain::state_topic::state::PartitionState;
 use crate::domain::status::PartitionStatus;
 use crate::domain::topics::read_only::LIFTING;
+use crate::kafka::tools::quoted;
 use crate::mirror::context::Context;
 use crate::mirror::keys::LaneKey;
 use crate::mirror::partition::Partition;
@@ -211,7 +212,10 @@ fn open_transaction(partition: &Partition, cx: &Context) -> Option<String> {
     Some(format!(
         "waits for a transaction that producer id {} (epoch {}) has open at the source from offset {offset}{since}; if nobody will \
          end it, abort it: {command} abort --topic {} --partition {} --start-offset {offset}",
-        open.producer_id, open.producer_epoch, name.topic, name.partition,
+        open.producer_id,
+        open.producer_epoch,
+        quoted(&name.topic),
+        name.partition,
     ))
 }
 

@@ -246,9 +246,10 @@ fn is_settled(
             warn!(
                 %mirror, %code,
                 "{what}. The topic is stopped, so truemirror does not retry: reset the group with {} --reset-offsets --group {} \
-                 --topic {topic}:{partition} --to-offset {offset} --execute",
+                 --topic {} --to-offset {offset} --execute",
                 context.destination.tools().command("kafka-consumer-groups.sh"),
-                quoted(group)
+                quoted(group),
+                quoted(&format!("{topic}:{partition}"))
             );
             continue;
         }

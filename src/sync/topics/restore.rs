@@ -15,6 +15,7 @@ use crate::domain::topics::desired::Wanted;
 use crate::domain::types::TopicId;
 use crate::kafka::admin::{AdminError, effective};
 use crate::kafka::cluster::Lane;
+use crate::kafka::tools::quoted;
 use crate::sync::alter_configs::alter;
 use crate::sync::source_topics::is_same;
 
@@ -104,9 +105,10 @@ async fn restore_configs(
         {
             return Err(StepError::Refused(format!(
                 "the destination refuses {}: {refusal}; have it allow that, or give the key another value with {} --add-config \
-                 {key}=VALUE, or name it in mirror.topics.config_exclude",
+                 {}=VALUE, or name it in mirror.topics.config_exclude",
                 in_words(&key, value.as_deref()),
-                context.destination.tools().topic_configs("--alter", topic)
+                context.destination.tools().topic_configs("--alter", topic),
+                quoted(&key)
             )));
         }
     }

@@ -22,7 +22,7 @@ use crate::config::Config;
 use crate::domain::address::Address;
 use crate::kafka::cluster::Side;
 use crate::kafka::permissions::CLUSTER_ACTION;
-use crate::kafka::tools::Tools;
+use crate::kafka::tools::{Tools, quoted};
 
 /// The clusters that have responded.
 pub(super) type Reached<'c> = [(Endpoint<'c>, Connected)];
@@ -73,9 +73,9 @@ impl Script {
 impl fmt::Display for Script {
     /// A heading that a shell takes for a comment, and the commands.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (side, server) = (&self.side, &self.bootstrap_server);
+        let (side, server) = (&self.side, quoted(&self.bootstrap_server));
         write!(f, "# Paste this to grant all rights at the {side} {server}")?;
-        if let Some(file) = &self.command_config {
+        if let Some(file) = self.command_config.as_deref().map(quoted) {
             write!(
                 f,
                 "\n# First copy the client.properties of its administrator to {file}"
