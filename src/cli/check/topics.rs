@@ -109,11 +109,19 @@ fn planned_topics<'t>(
     }
 }
 
-/// The commands that let truemirror read the topics of a pattern.
-fn grant_pattern(tools: &Tools, pattern: &str) -> String {
+/// The remedy for a pattern without a match.
+fn pattern_remedy(tools: &Tools, pattern: &str) -> String {
     let mut rights = Rights::default();
     rights.add(Kind::Topic, &Scope::of(pattern), ORIGINAL);
-    rights.commands(tools).join("; ")
+    let commands = rights.commands(tools);
+    if commands.is_empty() {
+        return "correct the pattern: the name of a topic has only letters, digits, dots, underscores and hyphens".to_owned();
+    }
+    format!(
+        "nothing if the topic is created later; else correct the pattern (it must match the whole name), or let truemirror see the \
+         topic: {}",
+        commands.join("; ")
+    )
 }
 
 /// The topics to mirror. Adds a row for each pattern without a match.
@@ -134,11 +142,7 @@ fn matching(
                 "topics",
                 label,
                 format!("include {text:?} matches no topic of the source"),
-                format!(
-                    "nothing if the topic is created later; else correct the pattern (it must match the whole name), or let truemirror \
-                     see the topic: {}",
-                    grant_pattern(tools, text)
-                ),
+                pattern_remedy(tools, text),
             );
         }
     }

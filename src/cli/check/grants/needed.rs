@@ -384,4 +384,12 @@ mod tests {
         ];
         assert_eq!(first, wanted);
     }
+
+    #[test]
+    fn a_pattern_that_no_topic_can_match_gets_no_rights() {
+        let odd = NO_GROUPS.replace("\"t\"", "\"t\", \"[*]\", \"a b.*\"");
+        let [found, wanted] =
+            [odd.as_str(), NO_GROUPS].map(|more| short(more, Extras::default(), Version::Current));
+        assert_eq!(found, wanted);
+    }
 }

@@ -43,7 +43,9 @@ impl Rights {
         scopes: &[Scope],
         operations: &[Operation],
     ) {
-        for scope in scopes {
+        // The pattern `[*]` matches no topic, but an ACL for the name `*` applies to all topics.
+        let is_possible = |scope: &&Scope| kind != Kind::Topic || scope.can_have_topics();
+        for scope in scopes.iter().filter(is_possible) {
             for (_, code) in operations {
                 *self.0.entry((kind, scope.clone())).or_default() |= 1_u32 << *code;
             }

@@ -54,6 +54,12 @@ impl Scope {
         }
     }
 
+    /// False if the scope has a character that no topic can have.
+    pub(super) fn can_have_topics(&self) -> bool {
+        let is_legal = |c: char| c == '.' || is_of_name(c);
+        *self == Self::All || self.name().chars().all(is_legal)
+    }
+
     /// The scopes that have all names of this scope, and more.
     pub(super) fn wider(&self) -> Vec<Self> {
         let (Self::Name(name) | Self::Prefix(name)) = self else {
@@ -75,9 +81,12 @@ impl Scope {
     }
 }
 
+const fn is_of_name(c: char) -> bool {
+    c.is_ascii_alphanumeric() || matches!(c, '_' | '-')
+}
+
 /// Takes a dot between two letters or digits for itself. Otherwise `com.acme.orders` would need rights on all names that begin with `com`.
 fn with_literal_dots(pattern: &str) -> String {
-    let is_of_name = |c: char| c.is_ascii_alphanumeric() || matches!(c, '_' | '-');
     let mut text = String::new();
     let mut chars = pattern.chars().peekable();
     while let Some(c) = chars.next() {
