@@ -12,7 +12,7 @@ use tokio_util::task::TaskTracker;
 use super::connect::{Address, BoxStream, ByteStream, Connect, ConnectError, TcpConnector};
 use super::connection::{Connection, ConnectionOptions, LostReason, RequestError};
 use super::login::{Login, log_in};
-use crate::config::Security;
+use crate::config::{CloudProvider, Oauth, Sasl, Security, TokenOrigin};
 use crate::security::{CertificateCallback, TlsClient};
 
 /// Without a buffer, rustls makes a system call for every 4 KiB.
@@ -26,6 +26,7 @@ pub struct Secured {
     login: Option<Arc<Login>>,
     /// [`Security::principal`]; `None` for the default.
     principal: Option<Arc<str>>,
+    has_iam: bool,
 }
 
 impl Secured {
@@ -41,6 +42,13 @@ impl Secured {
         let sasl = security.sasl.as_ref();
         Self {
             principal: Some(security.principal().into()),
+            has_iam: matches!(
+                sasl,
+                Some(Sasl::OauthBearer(Oauth {
+                    token: TokenOrigin::Cloud(CloudProvider::Aws(_)),
+                    ..
+                }))
+            ),
             tls: tls.map(|tls| TlsClient::new(whose, tls, on_read)),
             login: sasl.map(|sasl| Arc::new(Login::new(sasl, whose, limit))),
         }
@@ -54,6 +62,11 @@ impl Secured {
     /// True if connections have neither TLS nor a login.
     pub(super) const fn is_plaintext(&self) -> bool {
         self.tls.is_none() && self.login.is_none()
+    }
+
+    /// True if the login is that of Amazon MSK with IAM. A policy grants its rights, and ACLs have no effect.
+    pub(super) const fn has_iam(&self) -> bool {
+        self.has_iam
     }
 
     /// Our principal, if the broker does not map principals. `None` if only the broker knows it.

@@ -6,6 +6,9 @@ use super::dial::Secured;
 /// Stands for a principal that only the broker knows. A shell refuses the command until the variable is set.
 const UNKNOWN_PRINCIPAL: &str = "\"User:${KAFKA_USER:?}\"";
 
+/// The last arguments of a grant whose names are prefixes.
+pub(crate) const PREFIXED: [&str; 2] = ["--resource-pattern-type", "prefixed"];
+
 /// Builds commands of Kafka's tools for one cluster.
 #[derive(Clone, Debug)]
 pub(crate) struct Tools {
@@ -74,6 +77,11 @@ impl Tools {
         self.admin_file.as_deref()
     }
 
+    /// True if an IAM policy grants our rights.
+    pub(crate) const fn has_iam(&self) -> bool {
+        self.login.has_iam()
+    }
+
     /// The start of a command: the tool and its connection to the cluster.
     pub(crate) fn command(&self, tool: &str) -> String {
         let start = format!("{tool} --bootstrap-server {}", quoted(&self.server));
@@ -83,8 +91,13 @@ impl Tools {
         }
     }
 
-    /// The command that grants operations; `resources` are its arguments, `--cluster`, or `--topic` or `--group` and a name.
+    /// The command that grants operations; `resources` are its arguments, `--cluster`, or `--topic` or `--group` and a name. With IAM no
+    /// command does that, so the result is an instruction in words.
     pub(crate) fn grant(&self, operations: &[&str], resources: &[&str]) -> String {
+        if self.has_iam() {
+            let (operations, resources) = (operations.join(", "), in_words(resources));
+            return format!("allow {operations} on {resources} in the IAM policy");
+        }
         let principal = self.principal.clone().or_else(|| self.login.principal());
         let principal = principal.map_or_else(|| UNKNOWN_PRINCIPAL.to_owned(), |it| quoted(&it));
         let command = self.command("kafka-acls.sh");
@@ -130,6 +143,22 @@ impl Tools {
             "{command} --remove --force --deny-principal 'User:*' --operation Write --topic {topic}"
         )
     }
+}
+
+/// Names the resources of these arguments of `kafka-acls.sh`. A prefix ends with `*`, as in a policy.
+fn in_words(resources: &[&str]) -> String {
+    let (pairs, ending) = match resources.strip_suffix(&PREFIXED) {
+        Some(pairs) => (pairs, "*"),
+        None => (resources, ""),
+    };
+    let named = pairs.chunks(2).map(|pair| match pair {
+        [kind, name] => {
+            let name = quoted(&format!("{name}{ending}"));
+            format!("{} {name}", kind.trim_start_matches('-'))
+        }
+        _ => "the cluster".to_owned(),
+    });
+    named.collect::<Vec<_>>().join(", ")
 }
 
 /// Quotes a word for the shell.
@@ -196,6 +225,23 @@ mod tests {
             ("a\u{15}b'\n", r"$'a\025b\047\012'"),
         ] {
             assert_eq!(quoted(word), wanted);
+        }
+    }
+
+    #[test]
+    fn a_policy_grants_the_rights_of_an_iam_login() {
+        let iam =
+            "protocol = \"SASL_SSL\"\nsasl_mechanism = \"OAUTHBEARER\"\noauth_provider = \"aws\"";
+        let tools = tools("b:9098", iam);
+        for (resources, wanted) in [
+            (vec!["--cluster"], "the cluster"),
+            (vec!["--group", "g", "--group", "h"], "group g, group h"),
+            ([["--topic", "p-"], PREFIXED].concat(), "topic 'p-*'"),
+        ] {
+            assert_eq!(
+                tools.grant(&["Describe", "Alter"], &resources),
+                format!("allow Describe, Alter on {wanted} in the IAM policy")
+            );
         }
     }
 }

@@ -9,6 +9,7 @@ use crate::cli::survey::topics::MirrorTopics;
 use crate::domain::failback::recreate::OnDivergence;
 use crate::domain::topics::rescue::{rescue_prefix, rescue_topic};
 use crate::kafka::connection::Connection;
+use crate::kafka::tools::PREFIXED;
 use crate::removal::may_create;
 
 const WHAT: &str = "on_divergence";
@@ -48,8 +49,11 @@ pub(super) async fn check(pair: &Pair<'_>, planned: &MirrorTopics, report: &mut 
                 "a right is missing for the rescue topics {}: a topic with records that only the destination has would stay FAILED",
                 some(&prefixes)
             );
-            let grant = tools.grant_each(&["Create", "Write", "Read"], "--topic", &prefixes);
-            let remedy = format!("{grant} --resource-pattern-type prefixed");
+            let topics = prefixes
+                .iter()
+                .flat_map(|prefix| ["--topic", prefix.as_str()]);
+            let resources: Vec<&str> = topics.chain(PREFIXED).collect();
+            let remedy = tools.grant(&["Create", "Write", "Read"], &resources);
             report.warn(WHAT, label, found, remedy);
         }
     }

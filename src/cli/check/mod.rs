@@ -207,7 +207,7 @@ async fn broker_configs(config: &Config, destination: &Connected, report: &mut C
             chain(&error).to_string(),
             format!(
                 "{}; without this right truemirror assumes Kafka's default of one day, and check cannot test group.session_timeout",
-                destination.tools.grant( &["DescribeConfigs"], &["--cluster"])
+                destination.tools.grant(&["DescribeConfigs"], &["--cluster"])
             ),
         ),
     }

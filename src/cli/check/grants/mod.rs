@@ -39,7 +39,7 @@ pub(super) struct Script {
 
 impl Script {
     fn new(config: &Config, account: &Account<'_>, flags: &GrantFlags) -> Self {
-        let tools = Tools::new(&account.endpoint.options());
+        let tools = account.tools();
         let named = |principal| {
             tools
                 .clone()
@@ -115,7 +115,9 @@ pub(super) async fn lacking(
         return scripts;
     }
     for account in accounts(config, flags.extras, reached) {
-        if let Some(connected) = connection(reached, &account)
+        // With IAM there are no commands, and the rows name the missing rights.
+        if !account.tools().has_iam()
+            && let Some(connected) = connection(reached, &account)
             && observed::lacks_any(connected, &account.rights).await
         {
             scripts.push(Script::new(config, &account, flags));
@@ -134,49 +136,91 @@ pub struct Grants {
     pub notes: Vec<String>,
 }
 
+/// The note that stands in place of the script of a cluster with IAM.
+fn policy_note(cluster: &str, rights: &[String]) -> String {
+    format!(
+        "{cluster} gets no commands: with IAM a policy grants the rights. Allow kafka-cluster:Connect, and the actions for these rights \
+         (docs/permissions.md lists them):\n  {}",
+        rights.join("\n  ")
+    )
+}
+
 /// The complete scripts. Asks the clusters only for their versions and authorizers, so it also works before truemirror can log in.
 pub async fn grants(config: &Config, flags: &GrantFlags) -> Grants {
     let (mut reached, mut notes) = (Vec::new(), Vec::new());
     let all = accounts(config, Extras::default(), &[]);
     let tried = join_all(all.iter().map(|account| survey::connect(account.endpoint))).await;
-    let named = |account: &Account<'_>| {
-        let tools = Tools::new(&account.endpoint.options());
-        format!("the {} {}", tools.side(), tools.server())
-    };
     for (account, outcome) in all.iter().zip(tried) {
         match outcome {
             Ok(connected) => reached.push((account.endpoint, connected)),
             Err(error) => notes.push(format!(
                 "the commands assume that {} has Kafka 4.0 or later and an authorizer: {}",
-                named(account),
+                account.cluster(),
                 error.found
             )),
         }
     }
-    let mut scripts = Vec::new();
-    for account in accounts(config, flags.extras, &reached) {
+    let mut grants = printed(config, flags, &reached).await;
+    join_all(reached.iter().map(|(_, one)| one.cluster.close())).await;
+    notes.append(&mut grants.notes);
+    Grants { notes, ..grants }
+}
+
+/// The script or a note for each cluster.
+async fn printed(config: &Config, flags: &GrantFlags, reached: &Reached<'_>) -> Grants {
+    let (mut scripts, mut notes) = (Vec::new(), Vec::new());
+    for account in accounts(config, flags.extras, reached) {
         if flags.side.is_some_and(|side| side != account.endpoint.side) {
             continue;
         }
-        if let Some(connected) = connection(&reached, &account) {
+        let (cluster, commands) = (
+            account.cluster(),
+            Script::new(config, &account, flags).commands,
+        );
+        if account.tools().has_iam() {
+            notes.push(policy_note(&cluster, &commands));
+            continue;
+        }
+        if let Some(connected) = connection(reached, &account) {
             if observed::has_no_authorizer(connected).await {
-                let cluster = named(&account);
                 notes.push(format!("{cluster} has no authorizer and needs no commands"));
                 continue;
             }
             if !observed::lacks_any(connected, &account.rights).await {
                 notes.push(format!(
-                    "{} shows no missing right. If it has allow.everyone.if.no.acl.found=true, do not run its commands: they would \
-                     lock out other clients",
-                    named(&account)
+                    "{cluster} shows no missing right. If it has allow.everyone.if.no.acl.found=true, do not run its commands: they \
+                     would lock out other clients"
                 ));
             }
         }
-        scripts.push(Script::new(config, &account, flags).commands.join("\n"));
+        scripts.push(commands.join("\n"));
     }
-    join_all(reached.iter().map(|(_, one)| one.cluster.close())).await;
     Grants {
         script: scripts.join("\n\n"),
         notes,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_cluster_with_iam_gets_a_note_and_no_commands() {
+        let text = "[destination]\nbootstrap_servers = [\"127.0.0.1:1\"]\n[destination.security]\nprotocol = \"SASL_SSL\"\n\
+                    sasl_mechanism = \"OAUTHBEARER\"\noauth_provider = \"aws\"\n[[mirror]]\nname = \"m\"\n\
+                    [mirror.source]\nbootstrap_servers = [\"127.0.0.1:2\"]\n[mirror.topics]\ninclude = [\"t\"]\n";
+        let config = Config::parse("f", text).unwrap();
+        let printed = printed(&config, &GrantFlags::default(), &[]).await;
+        let start = "kafka-acls.sh --bootstrap-server 127.0.0.1:2 ";
+        let mut lines = printed.script.split('\n');
+        assert!(lines.all(|line| line.starts_with(start)), "{printed:?}");
+        assert_eq!(printed.notes.len(), 1, "{printed:?}");
+        for words in [
+            "the destination 127.0.0.1:1 gets no commands: with IAM a policy grants",
+            "\n  allow Alter, DescribeConfigs on the cluster in the IAM policy",
+        ] {
+            assert!(printed.notes[0].contains(words), "{printed:?}");
+        }
     }
 }

@@ -14,6 +14,7 @@ use crate::kafka::permissions::{
     ALTER, ALTER_CONFIGS, CLUSTER_ACTION, CREATE, DELETE, DESCRIBE, DESCRIBE_CONFIGS, Operation,
     READ, WRITE,
 };
+use crate::kafka::tools::Tools;
 
 /// On a topic at the source.
 pub(in crate::cli::check) const ORIGINAL: &[Operation] = &[READ, DESCRIBE, DESCRIBE_CONFIGS];
@@ -56,6 +57,18 @@ pub(super) struct Extras {
 pub(super) struct Account<'c> {
     pub(super) endpoint: Endpoint<'c>,
     pub(super) rights: Rights,
+}
+
+impl Account<'_> {
+    pub(super) fn tools(&self) -> Tools {
+        Tools::new(&self.endpoint.options())
+    }
+
+    /// The name of the cluster in notes.
+    pub(super) fn cluster(&self) -> String {
+        let tools = self.tools();
+        format!("the {} {}", tools.side(), tools.server())
+    }
 }
 
 /// The rights on each source, and then on the destination. Mirrors with the same source and login share an account.
@@ -222,7 +235,6 @@ fn of_rescue_topics(topics: &Scope) -> Scope {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::kafka::tools::Tools;
 
     const CONFIG: &str = "[destination]\nbootstrap_servers = [\"d:9092\"]\n[[mirror]]\nname = \"m\"\n\
                           [mirror.source]\nbootstrap_servers = [\"s:9092\"]\n[mirror.topics]\n";

@@ -8,7 +8,7 @@ use crate::kafka::permissions::{
     ALTER, ALTER_CONFIGS, CLUSTER_ACTION, CREATE, DELETE, DESCRIBE, DESCRIBE_CONFIGS, Operation,
     READ, WRITE,
 };
-use crate::kafka::tools::Tools;
+use crate::kafka::tools::{PREFIXED, Tools};
 
 /// The order of operations in a command.
 const ORDER: [Operation; 9] = [
@@ -84,7 +84,7 @@ impl Rights {
         let mut commands = Vec::new();
         for ((_, Reverse(bits), is_prefix), mut words) in lines {
             if is_prefix {
-                words.extend(["--resource-pattern-type", "prefixed"]);
+                words.extend(PREFIXED);
             }
             let names: Vec<&str> = operations(bits).iter().map(|(name, _)| *name).collect();
             commands.push(tools.grant(&names, &words));
