@@ -121,7 +121,7 @@ impl Registration<'_> {
         response
             .error_code
             .ok()
-            .map_err(|code| refused(self.id, code))?;
+            .map_err(|code| refused(&controllers, self.id, code))?;
         let version = controllers.active.as_ref();
         let version = version.and_then(|active| active.version_of::<BrokerHeartbeatRequest>().ok());
         let cordons = version.is_some_and(|version| version >= 2);
@@ -150,18 +150,16 @@ impl Registration<'_> {
     }
 }
 
-fn refused(id: BrokerId, code: ErrorCode) -> TakeoverError {
+fn refused(controllers: &Controllers, id: BrokerId, code: ErrorCode) -> TakeoverError {
     match code {
         ErrorCode::DUPLICATE_BROKER_REGISTRATION => TakeoverError::Passing(format!(
             "broker {id} (destination.takeover.broker_id) is registered: another truemirror process works as this broker, or has \
              ended a moment ago"
         )),
-        ErrorCode::CLUSTER_AUTHORIZATION_FAILED => TakeoverError::Refused(
-            "the controllers refuse BrokerRegistration: grant ClusterAction on the cluster to the user of \
-             [destination.takeover.security]"
-                .to_owned(),
-        ),
-        code => TakeoverError::Refused(format!("the controllers refuse BrokerRegistration: {code}")),
+        ErrorCode::CLUSTER_AUTHORIZATION_FAILED => controllers.denied("BrokerRegistration"),
+        code => {
+            TakeoverError::Refused(format!("the controllers refuse BrokerRegistration: {code}"))
+        }
     }
 }
 

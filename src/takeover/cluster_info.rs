@@ -101,7 +101,8 @@ pub(super) async fn describe(
         let retriable = TakeoverError::retriable(WHAT, &error);
         match error.code() {
             Some(_) => {
-                TakeoverError::Refused(format!("{retriable}; grant DescribeConfigs on the cluster"))
+                let remedy = cluster.tools().remedy(&["DescribeConfigs"], &["--cluster"]);
+                TakeoverError::Refused(format!("{retriable}; {remedy}"))
             }
             None => retriable,
         }

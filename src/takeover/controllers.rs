@@ -10,6 +10,7 @@ use crate::domain::address::Address;
 use crate::domain::error_chain::chain;
 use crate::kafka::connection::{Connection, ConnectionOptions};
 use crate::kafka::dial::Secured;
+use crate::kafka::tools::Tools;
 use crate::wire::error_code::ErrorCode;
 use crate::wire::schema::Request;
 
@@ -18,6 +19,8 @@ use crate::wire::schema::Request;
 pub(super) struct Controllers {
     pub(super) addresses: Arc<[Address]>,
     pub(super) secured: Secured,
+    /// The commands for the brokers, with the principal of `secured`.
+    pub(super) tools: Tools,
     pub(super) client_id: Arc<str>,
     pub(super) timeout: Duration,
     pub(super) tasks: TaskTracker,
@@ -26,6 +29,14 @@ pub(super) struct Controllers {
 }
 
 impl Controllers {
+    /// The error for a request that our principal may not send.
+    pub(super) fn denied(&self, request: &str) -> TakeoverError {
+        TakeoverError::Refused(format!(
+            "the controllers refuse {request}: grant ClusterAction on the cluster to the user of [destination.takeover.security]: {}",
+            self.tools.grant(&["ClusterAction"], &["--cluster"])
+        ))
+    }
+
     /// Asks the active controller. Tries each address once.
     pub(super) async fn call<R: Request>(
         &mut self,

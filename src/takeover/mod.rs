@@ -116,6 +116,7 @@ impl Takeover {
         Controllers {
             addresses: self.config.controllers.clone().into(),
             secured: self.secured.clone(),
+            tools: self.cluster.tools().with_login(self.secured.clone()),
             client_id: Arc::clone(&self.client_id),
             timeout: self.timeout,
             tasks: TaskTracker::new(),
@@ -150,11 +151,7 @@ impl Takeover {
         let code = |response: &BrokerHeartbeatResponse| response.error_code;
         let response = controllers.call(&request, code).await?;
         if response.error_code == ErrorCode::CLUSTER_AUTHORIZATION_FAILED {
-            return Err(TakeoverError::Refused(
-                "the controllers refuse BrokerHeartbeat: grant ClusterAction on the cluster to the user of \
-                 [destination.takeover.security]"
-                    .to_owned(),
-            ));
+            return Err(controllers.denied("BrokerHeartbeat"));
         }
         let active = controllers.active.as_ref();
         let version = active.and_then(|active| active.version_of::<BrokerHeartbeatRequest>().ok());

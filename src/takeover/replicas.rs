@@ -31,20 +31,26 @@ pub(super) struct Replicas<'a> {
     pub(super) timeout: Duration,
 }
 
-/// Checks the error code of a whole request.
-fn check<R: Request>(code: ErrorCode, message: Option<Arc<str>>) -> Result<(), TakeoverError> {
-    let refusal = Refusal { code, message };
-    let message = format!("the destination refuses {}: {refusal}", R::NAME);
-    match code {
-        ErrorCode::NONE => Ok(()),
-        ErrorCode::CLUSTER_AUTHORIZATION_FAILED => Err(TakeoverError::Refused(format!(
-            "{message}; grant Alter and Describe on the cluster"
-        ))),
-        _ => Err(TakeoverError::Passing(message)),
-    }
-}
-
 impl Replicas<'_> {
+    /// Checks the error code of a whole request.
+    fn check<R: Request>(
+        &self,
+        code: ErrorCode,
+        message: Option<Arc<str>>,
+    ) -> Result<(), TakeoverError> {
+        let refusal = Refusal { code, message };
+        let message = format!("the destination refuses {}: {refusal}", R::NAME);
+        match code {
+            ErrorCode::NONE => Ok(()),
+            ErrorCode::CLUSTER_AUTHORIZATION_FAILED => {
+                let tools = self.cluster.tools();
+                let remedy = tools.remedy(&["Alter", "Describe"], &["--cluster"]);
+                Err(TakeoverError::Refused(format!("{message}; {remedy}")))
+            }
+            _ => Err(TakeoverError::Passing(message)),
+        }
+    }
+
     fn timeout_ms(&self) -> i32 {
         i32::try_from(self.timeout.as_millis()).unwrap_or(i32::MAX)
     }
@@ -87,7 +93,10 @@ impl Replicas<'_> {
             ..AlterPartitionReassignmentsRequest::default()
         };
         let response = self.call(&request).await?;
-        check::<AlterPartitionReassignmentsRequest>(response.error_code, response.error_message)?;
+        self.check::<AlterPartitionReassignmentsRequest>(
+            response.error_code,
+            response.error_message,
+        )?;
         let mut refusals = Vec::new();
         for topic in response.responses {
             for partition in topic.partitions {
@@ -124,7 +133,7 @@ impl Replicas<'_> {
             timeout_ms: self.timeout_ms(),
         };
         let response = self.call(&request).await?;
-        check::<ElectLeadersRequest>(response.error_code, None)
+        self.check::<ElectLeadersRequest>(response.error_code, None)
     }
 
     /// A partition among these whose replicas are being changed, if there is one.
@@ -144,7 +153,10 @@ impl Replicas<'_> {
             topics: Some(topics),
         };
         let response = self.call(&request).await?;
-        check::<ListPartitionReassignmentsRequest>(response.error_code, response.error_message)?;
+        self.check::<ListPartitionReassignmentsRequest>(
+            response.error_code,
+            response.error_message,
+        )?;
         let found = response.topics.into_iter().find_map(|topic| {
             let partition = topic.partitions.first()?.partition_index;
             Some(TopicPartition {
@@ -158,6 +170,6 @@ impl Replicas<'_> {
     /// Removes a broker from the cluster.
     pub(super) async fn unregister(&self, broker_id: BrokerId) -> Result<(), TakeoverError> {
         let response = self.call(&UnregisterBrokerRequest { broker_id }).await?;
-        check::<UnregisterBrokerRequest>(response.error_code, response.error_message)
+        self.check::<UnregisterBrokerRequest>(response.error_code, response.error_message)
     }
 }
