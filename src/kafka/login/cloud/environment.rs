@@ -14,6 +14,9 @@ use crate::security::Secret;
 /// The largest file with profiles, a key or a token that is read.
 const LARGEST_FILE_BYTES: u64 = 1024 * 1024;
 
+/// `NAME_MAX`. Tokens and encoded keys are longer.
+const LONGEST_FILE_NAME: usize = 255;
+
 /// The variables and addresses of a cloud login.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Environment {
@@ -75,6 +78,20 @@ impl Environment {
     pub(super) fn get(&self, name: &str) -> Option<&str> {
         let value = self.variables.get(name)?.expose().trim();
         (!value.is_empty()).then_some(value)
+    }
+
+    /// The path of a file with a secret. The error is for a variable that has the secret itself, because later errors show the path.
+    pub(super) fn secret_file(&self, variable: &str) -> Result<Option<PathBuf>, String> {
+        let value = self.get(variable);
+        let is_content = |value: &str| {
+            value.contains('"') || value.split('/').any(|name| name.len() > LONGEST_FILE_NAME)
+        };
+        if value.is_some_and(is_content) {
+            return Err(format!(
+                "{variable} must be the path of a file, not its content"
+            ));
+        }
+        Ok(value.map(PathBuf::from))
     }
 
     /// The path in a variable, else the path `in_home` below the home directory.

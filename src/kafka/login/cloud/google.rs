@@ -64,7 +64,7 @@ pub(super) async fn token(
 ) -> Result<(Secret, Duration), TokenError> {
     let now = now.duration_since(SystemTime::UNIX_EPOCH);
     let now = now.unwrap_or_default().as_secs();
-    let access = match credentials_file(environment).await {
+    let access = match credentials_file(environment).await? {
         Some(path) => {
             let access = of_file(&path, environment, http, now).await;
             access.map_err(|error| error.at(&path.to_string_lossy()))?
@@ -101,12 +101,14 @@ fn unsigned(header: &Value, claims: &Value) -> String {
 }
 
 /// The file that the variable names, else that of `gcloud auth application-default login` if it exists.
-async fn credentials_file(environment: &Environment) -> Option<PathBuf> {
-    if let Some(path) = environment.get("GOOGLE_APPLICATION_CREDENTIALS") {
-        return Some(path.into());
+async fn credentials_file(environment: &Environment) -> Result<Option<PathBuf>, TokenError> {
+    let named = environment.secret_file("GOOGLE_APPLICATION_CREDENTIALS");
+    if let Some(path) = named.map_err(TokenError::Cloud)? {
+        return Ok(Some(path));
     }
-    let directory = environment.path("CLOUDSDK_CONFIG", ".config/gcloud")?;
-    existing(Some(directory.join("application_default_credentials.json"))).await
+    let directory = environment.path("CLOUDSDK_CONFIG", ".config/gcloud");
+    let path = directory.map(|path| path.join("application_default_credentials.json"));
+    Ok(existing(path).await)
 }
 
 async fn of_file(
@@ -340,6 +342,18 @@ mod tests {
             let error = with_file(&mock, &file).await.unwrap_err();
             assert!(error.starts_with("no credentials from /"), "{error}");
             assert!(error.contains(wanted) && !error.contains("hush"), "{error}");
+        }
+    }
+
+    #[tokio::test]
+    async fn a_key_in_place_of_its_path_is_not_shown() {
+        let mock = Mock::start(&[]).await;
+        for key in [r#"{"private_key": "hush"}"#.to_owned(), "hush".repeat(100)] {
+            let variables = [("GOOGLE_APPLICATION_CREDENTIALS", key.as_str())];
+            assert_eq!(
+                principal(&mock, &variables).await.unwrap_err(),
+                "GOOGLE_APPLICATION_CREDENTIALS must be the path of a file, not its content"
+            );
         }
     }
 }

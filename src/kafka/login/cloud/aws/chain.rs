@@ -102,12 +102,12 @@ fn first_configured(environment: &Environment, profiles: &Profiles) -> Result<Ch
     if let Some(keys) = environment_keys(environment)? {
         return Ok(Chain::of("the environment", keys));
     }
-    if let Some(token_file) = environment.get("AWS_WEB_IDENTITY_TOKEN_FILE") {
+    if let Some(token_file) = environment.secret_file("AWS_WEB_IDENTITY_TOKEN_FILE")? {
         let arn = environment.get("AWS_ROLE_ARN");
         let arn = arn.ok_or("AWS_WEB_IDENTITY_TOKEN_FILE is set, but AWS_ROLE_ARN is not")?;
         let origin = Origin::WebIdentity {
             role: Role::new(arn, environment.get("AWS_ROLE_SESSION_NAME")),
-            token_file: token_file.into(),
+            token_file,
         };
         return Ok(Chain::of("the web identity", origin));
     }
@@ -252,11 +252,11 @@ fn container(environment: &Environment) -> Result<Option<Origin>, String> {
         }
         (None, None) => return Ok(None),
     };
-    let token_file = environment.get("AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE");
+    let token_file = environment.secret_file("AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE")?;
     let token = environment.get("AWS_CONTAINER_AUTHORIZATION_TOKEN");
     Ok(Some(Origin::Container {
         url,
-        token_file: token_file.map(PathBuf::from),
+        token_file,
         token: token.map(|token| token.to_owned().into()),
     }))
 }
