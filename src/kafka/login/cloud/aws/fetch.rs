@@ -1,6 +1,6 @@
 //! Gets the credentials of an origin, and assumes roles. Must not choose the origin.
 
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 
 use hyper::Method;
 use hyper::http::uri::Authority;
@@ -178,10 +178,42 @@ fn element<'x>(xml: &'x str, name: &str) -> Option<&'x str> {
     Some(text.trim())
 }
 
+/// Parses a time of RFC 3339. A `credential_process` may write it with the offset of its time zone.
 fn time(text: &str) -> Option<SystemTime> {
-    humantime::parse_rfc3339(text).ok()
+    if text.ends_with('Z') {
+        return humantime::parse_rfc3339(text).ok();
+    }
+    let (local, zone) = text.rsplit_once(['+', '-'])?;
+    let (hours, minutes) = zone.split_once(':')?;
+    let (hours, minutes) = (hours.parse::<u8>().ok()?, minutes.parse::<u8>().ok()?);
+    let offset = Duration::from_secs(u64::from(hours) * 3_600 + u64::from(minutes) * 60);
+    let local = humantime::parse_rfc3339_weak(local).ok()?;
+    if text.contains('+') {
+        local.checked_sub(offset)
+    } else {
+        local.checked_add(offset)
+    }
 }
 
 fn without_keys() -> TokenError {
     TokenError::Cloud("the response has no AccessKeyId and SecretAccessKey".to_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::kafka::login::cloud::mock::now;
+
+    #[test]
+    fn an_expiry_may_have_any_time_zone() {
+        for (text, wanted) in [
+            ("2026-01-02T03:04:05Z", Some(now())),
+            ("2026-01-02T03:04:05+00:00", Some(now())),
+            ("2026-01-02T08:34:05.000+05:30", Some(now())),
+            ("2026-01-01T19:04:05-08:00", Some(now())),
+            ("2026-01-02T03:04:05", None),
+        ] {
+            assert_eq!(time(text), wanted, "{text}");
+        }
+    }
 }
