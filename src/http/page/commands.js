@@ -13,13 +13,14 @@ function serverOf(status) {
 }
 
 const SWITCH = "--(?:add|all|alter|cluster|create|delete|describe|dry-run|execute|failed|force|grants|list|remove|reset-offsets|to-earliest|to-latest)(?![\\w-])";
-const VALUE = "(?!--)(?:'[^']*'|\"[^\"]*\"|\\\\'|[\\w.,:@%+=/$[\\]-])+(?<![.,:])";
+/** No value makes a shell run code or a terminal act, because reasons also contain names that any client can choose. */
+const VALUE = String.raw`(?:"User:\$\{[A-Z_]+:\?\}"|\$'(?:[\w.:@/-]|\\\d{3})*'|(?:'[^'\p{Cc}]*'|\\'|[\w.,:@%+=/-])+(?<![.,:]))`;
 const PROGRAM = "truemirror (?:check|describe|pause|plan|recover|start|stop|verify)|kafka-[a-z-]+\\.sh(?= --)";
-const ARGUMENT = ` (?:${SWITCH}|(?!${SWITCH})--[a-z-]+ ${VALUE}|abort)`;
+const ARGUMENT = ` (?:${SWITCH}|(?!${SWITCH})--[a-z-]+ (?!--)${VALUE}|--(?:entity-name|group|topic) (?=--)${VALUE}|abort)`;
 /** A command that does not fit up to its end stays text, because a part of a command has another effect. */
-const END = "(?=[.,:;)]*(?:$|\\s))(?! --)";
+const END = "(?=[.,:;)]*(?:$|\\s))(?![.,:]* --)";
 /** Reasons show keys and values of records in double quotes. The first alternative skips them: a producer must not offer commands. */
-const COMMAND = new RegExp(`"(?:[^"\\\\]|\\\\.)*"|(?<![\\w-])((?:${PROGRAM})(?:${ARGUMENT})*)${END}`, "g");
+const COMMAND = new RegExp(`"(?:[^"\\\\]|\\\\.)*"|(?<![\\w-])((?:${PROGRAM})(?:${ARGUMENT})*)${END}`, "gu");
 
 /** Splits a text. The parts with odd indexes are commands. */
 function split(text) {

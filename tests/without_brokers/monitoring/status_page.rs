@@ -280,6 +280,39 @@ async fn a_reason_stands_once_and_its_commands_are_complete() {
 }
 
 #[tokio::test]
+async fn the_commands_of_reasons_are_offered_and_shell_code_is_not() {
+    let start = "--bootstrap-server '[::1]:9092' --command-config admin---1-9092.properties";
+    let offered = [
+        r#"kafka-acls.sh START --add --allow-principal "User:${KAFKA_USER:?}" --operation Alter --cluster"#,
+        r"kafka-acls.sh START --add --allow-principal 'User:o'\''hara' --operation Read --group $'a\012b'",
+        "kafka-acls.sh START --add --allow-principal User:m --operation Create --topic 't.diverged.' --resource-pattern-type prefixed",
+        "kafka-acls.sh START --remove --force --deny-principal 'User:*' --operation Write --topic --t",
+        "kafka-configs.sh START --alter --entity-type topics --entity-name t --add-config 'cleanup.policy=[compact,delete]'",
+        "kafka-topics.sh START --describe --topic t",
+        "kafka-transactions.sh START abort --topic 't.' --partition 0 --start-offset 7",
+    ];
+    let offered = offered.map(|command| command.replace("START", start));
+    let names_of_groups = [
+        r#"kafka-acls.sh --topic "$(id)""#,
+        "kafka-acls.sh --topic $HOME",
+        r"kafka-acls.sh --topic $'a\' --topic '$(id)'",
+        "kafka-acls.sh --topic '\u{15}id'",
+    ];
+    let mut status = healthy(1);
+    status.mirrors[0].jobs = vec![JobStatus {
+        last_error: Some(format!(
+            "{}; group {}",
+            offered.join("; "),
+            names_of_groups.join("; group ")
+        )),
+        ..JobStatus::new(JobName::Groups)
+    }];
+    let mut found = commands(&opened(status, Access::default(), "").await);
+    found.retain(|command| command.starts_with("kafka-"));
+    assert_eq!(found, offered);
+}
+
+#[tokio::test]
 async fn held_configs_are_folded_and_only_those_that_differ() {
     let held = |topic: &str, retention: &str| HeldTopic {
         topic: topic.into(),

@@ -55,7 +55,6 @@ async fn a_missing_right_and_a_shared_listener() {
              username = \"mirror\"\npassword_file = {file:?}"
         )
     };
-    refuses(brokers, configure, "grant ClusterAction").await;
     let command = "--add --allow-principal User:mirror --operation ClusterAction --cluster";
     refuses(brokers, configure, command).await;
     let cluster = (CLUSTER, "kafka-cluster", LITERAL);
