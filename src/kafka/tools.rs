@@ -153,12 +153,21 @@ fn in_words(resources: &[&str]) -> String {
     };
     let named = pairs.chunks(2).map(|pair| match pair {
         [kind, name] => {
-            let name = quoted(&format!("{name}{ending}"));
+            let name = in_prose(&format!("{name}{ending}"));
             format!("{} {name}", kind.trim_start_matches('-'))
         }
         _ => "the cluster".to_owned(),
     });
     named.collect::<Vec<_>>().join(", ")
+}
+
+/// A name for the prose of a message. Any client chooses the name of its group, so a name that could pass for a command gets double quotes:
+/// the status page offers no command from between them.
+pub(crate) fn in_prose(name: &str) -> String {
+    if name.chars().all(|c| c.is_ascii_graphic() && c != '"') {
+        return name.to_owned();
+    }
+    format!("{name:?}")
 }
 
 /// Quotes a word for the shell.
@@ -216,6 +225,17 @@ mod tests {
     }
 
     #[test]
+    fn a_name_in_prose_cannot_pass_for_a_command() {
+        for (name, wanted) in [
+            ("billing.v1", "billing.v1"),
+            ("truemirror stop --all", "\"truemirror stop --all\""),
+            ("a\"b\n", r#""a\"b\n""#),
+        ] {
+            assert_eq!(in_prose(name), wanted);
+        }
+    }
+
+    #[test]
     fn a_name_stays_one_word() {
         for (word, wanted) in [
             ("orders.v1", "orders.v1"),
@@ -236,7 +256,7 @@ mod tests {
         for (resources, wanted) in [
             (vec!["--cluster"], "the cluster"),
             (vec!["--group", "g", "--group", "h"], "group g, group h"),
-            ([["--topic", "p-"], PREFIXED].concat(), "topic 'p-*'"),
+            ([["--topic", "p-"], PREFIXED].concat(), "topic p-*"),
         ] {
             assert_eq!(
                 tools.grant(&["Describe", "Alter"], &resources),

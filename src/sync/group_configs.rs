@@ -21,6 +21,7 @@ use crate::domain::topics::desired::{Values, Wanted};
 use crate::kafka::admin::{Refusal, passes};
 use crate::kafka::cluster::{Lane, Side};
 use crate::kafka::group_configs::{alter_group_configs, find_group_configs, read_group_configs};
+use crate::kafka::tools::in_prose;
 use crate::wire::error_code::ErrorCode;
 
 /// Copies the configs of the groups that fit `filter` every `interval` until the mirror stops.
@@ -169,8 +170,8 @@ impl Job {
                 let config = in_words(&change.0, change.1.as_deref());
                 self.failure.get_or_insert_with(|| {
                     RoundError::Failed(format!(
-                        "the destination refuses {config} for group {group}: {refusal}; let its brokers allow the value, or change it at \
-                         the source"
+                        "the destination refuses {config} for group {}: {refusal}; let its brokers allow the value, or change it at \
+                         the source", in_prose(group)
                     ))
                 });
             }
@@ -199,7 +200,10 @@ impl Job {
 
     /// Keeps a refusal for the outcome of the round. `operation` is the ACL operation that the request needs.
     fn refused(&mut self, side: Side, group: &str, operation: &str, refusal: &Refusal) {
-        let message = format!("configs of group {group} at the {side}: {refusal}");
+        let message = format!(
+            "configs of group {} at the {side}: {refusal}",
+            in_prose(group)
+        );
         let tools = self.context.tools(side);
         self.failure.get_or_insert_with(|| match refusal.code {
             ErrorCode::GROUP_AUTHORIZATION_FAILED => {

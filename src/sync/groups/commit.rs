@@ -8,6 +8,7 @@ use futures::{StreamExt, stream};
 use super::offsets::{COMMITS_AT_ONCE, Here, Offsets, OurOffsets};
 use super::stats::RoundStats;
 use crate::kafka::group_offsets::{commit_at, refuses_for_members};
+use crate::kafka::tools::in_prose;
 use crate::sync::context::MirrorContext;
 use crate::wire::error_code::ErrorCode;
 
@@ -32,7 +33,7 @@ pub(super) async fn commit(
     let outcomes: Vec<_> = sent.buffer_unordered(COMMITS_AT_ONCE).collect().await;
     for (group, outcome) in outcomes {
         let responses = outcome.unwrap_or_else(|error| {
-            stats.unreached(&format!("commit for group {group}"), &error);
+            stats.unreached(&format!("commit for group {}", in_prose(&group)), &error);
             Vec::new()
         });
         let mut is_active = false;
@@ -44,7 +45,7 @@ pub(super) async fn commit(
                 }
                 code if refuses_for_members(code) => is_active = true,
                 code => {
-                    let what = format!("commit for group {group}, {name}");
+                    let what = format!("commit for group {}, {name}", in_prose(&group));
                     stats.of_group(&context.destination, &group, &what, code);
                 }
             }

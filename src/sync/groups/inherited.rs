@@ -22,7 +22,7 @@ use crate::domain::types::{BrokerId, TopicPartition};
 use crate::kafka::group_offsets::{
     Committed, GroupCallError, commit_at, passes, refuses_for_members,
 };
-use crate::kafka::tools::quoted;
+use crate::kafka::tools::{in_prose, quoted};
 use crate::sync::context::MirrorContext;
 use crate::wire::error_code::ErrorCode;
 
@@ -121,7 +121,7 @@ async fn read(
                     found.insert(name, group);
                 }
                 Err(code) => {
-                    let what = format!("group {name} at the destination");
+                    let what = format!("group {} at the destination", in_prose(&name));
                     stats.of_group(&context.destination, &name, &what, code);
                 }
             }
@@ -221,7 +221,7 @@ fn is_settled(
     let responses: BTreeMap<_, _> = match responses {
         Ok(responses) => responses.into_iter().collect(),
         Err(error) => {
-            stats.unreached(&format!("commit for group {group}"), &error);
+            stats.unreached(&format!("commit for group {}", in_prose(group)), &error);
             return false;
         }
     };
@@ -239,8 +239,9 @@ fn is_settled(
             continue;
         }
         let what = format!(
-            "group {group} can skip records of {name} from offset {offset} on, because it has read records there that the destination \
-             no longer has; truemirror cannot move it back"
+            "group {} can skip records of {name} from offset {offset} on, because it has read records there that the destination \
+             no longer has; truemirror cannot move it back",
+            in_prose(group)
         );
         if !passes(code) && is_given_back(context, topic) {
             warn!(

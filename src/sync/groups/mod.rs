@@ -44,6 +44,7 @@ use crate::kafka::cluster::{Lane, Topics};
 use crate::kafka::group_offsets::{
     GroupCallError, Logs, coordinators, has_members, list_groups, logs, read_offsets_at,
 };
+use crate::kafka::tools::in_prose;
 use crate::sync::context::MirrorContext;
 use crate::sync::jobs::RoundError;
 use crate::sync::source_topics::unchanged;
@@ -388,7 +389,7 @@ impl Job {
                         }
                     }
                     Err(code) => {
-                        let what = format!("group {group} at the source");
+                        let what = format!("group {} at the source", in_prose(&group));
                         stats.of_group(&self.context.source, &group, &what, code);
                     }
                 }
@@ -453,7 +454,10 @@ impl Job {
             match place {
                 Ok(broker) => by_broker.entry(broker).or_default().push(group),
                 Err(code) => {
-                    let what = format!("coordinator of group {group} at the destination");
+                    let what = format!(
+                        "coordinator of group {} at the destination",
+                        in_prose(&group)
+                    );
                     stats.of_group(&self.context.destination, &group, &what, code);
                 }
             }
@@ -481,7 +485,7 @@ impl Job {
                         here.insert(group, found);
                     }
                     Err(code) => {
-                        let what = format!("group {group} at the destination");
+                        let what = format!("group {} at the destination", in_prose(&group));
                         stats.of_group(&self.context.destination, &group, &what, code);
                     }
                 }
