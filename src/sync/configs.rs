@@ -416,12 +416,8 @@ impl Job {
                     readable.insert(topic, configs);
                 }
                 Err(refusal) => {
-                    let message = error_message(
-                        &self.context.tools(side),
-                        &topic,
-                        "DescribeConfigs",
-                        &refusal,
-                    );
+                    let tools = self.context.tools(side);
+                    let message = error_message(&tools, &topic, "DescribeConfigs", &refusal);
                     due.failure = due.failure.take().or(message);
                 }
             }
@@ -500,12 +496,8 @@ impl Job {
             }
         }
         Ok(failed.iter().find_map(|(topic, refusal)| {
-            error_message(
-                &self.context.destination.tools(),
-                topic,
-                "AlterConfigs",
-                refusal,
-            )
+            let tools = self.context.destination.tools();
+            error_message(&tools, topic, "AlterConfigs", refusal)
         }))
     }
 

@@ -76,11 +76,8 @@ impl Job {
             Ok(wanted) => wanted,
             Err(AdminError::Request(RequestError::UnsupportedVersion(_))) => return Ok(false),
             Err(error) => {
-                return Err(round_error(
-                    &error,
-                    &self.context.source.tools(),
-                    "DescribeConfigs",
-                ));
+                let tools = self.context.source.tools();
+                return Err(round_error(&error, &tools, "DescribeConfigs"));
             }
         };
         let destination = self.context.destination.any(Lane::Control).await;

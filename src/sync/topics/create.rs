@@ -204,12 +204,9 @@ async fn grow(context: &Context, topic: &Arc<str>, to: i32) -> Result<(), StepEr
         }
         // Somebody else was faster. The check after this step sees the result.
         Err(error) if error.code() == Some(ErrorCode::INVALID_PARTITIONS) => Ok(()),
-        Err(error) => Err(refused(
-            error,
-            &context.destination.tools(),
-            topic,
-            "Alter",
-            factor,
-        )),
+        Err(error) => {
+            let tools = context.destination.tools();
+            Err(refused(error, &tools, topic, "Alter", factor))
+        }
     }
 }

@@ -228,11 +228,8 @@ async fn leaders_hold(
                 return Ok(Err(format!("broker {leader}: {refusal}")));
             }
             Ok(Err(refusal)) => {
-                return Err(describe_refused(
-                    &context.destination.tools(),
-                    topic,
-                    refusal,
-                ));
+                let tools = context.destination.tools();
+                return Err(describe_refused(&tools, topic, refusal));
             }
             Err(StepError::Waiting(reason) | StepError::Unreached(reason)) => {
                 return Ok(Err(format!("broker {leader}: {reason}")));
@@ -261,18 +258,15 @@ fn hold_refused(
     topic: &str,
     missing: &[(Arc<str>, Arc<str>)],
 ) -> StepError {
+    // Brackets, because the commas of a list would separate configs.
+    let configs = missing
+        .iter()
+        .map(|(key, value)| format!("{key}=[{value}]"));
     match refused(error, tools, topic, "AlterConfigs", -1) {
-        // Brackets, because the commas of a list would separate configs.
         StepError::Refused(reason) => StepError::Refused(format!(
             "{reason}; or set these configs by hand: {} --add-config {}",
             tools.topic_configs("--alter", topic),
-            quoted(
-                &missing
-                    .iter()
-                    .map(|(key, value)| format!("{key}=[{value}]"))
-                    .collect::<Vec<_>>()
-                    .join(",")
-            )
+            quoted(&configs.collect::<Vec<_>>().join(","))
         )),
         waiting => waiting,
     }

@@ -285,13 +285,8 @@ async fn delete(context: &Context, topic: &Arc<str>, topic_id: TopicId) -> Resul
         }
         Err(error) if error.code() == Some(ErrorCode::UNKNOWN_TOPIC_ID) => {}
         Err(error) => {
-            return Err(refused(
-                error,
-                &context.destination.tools(),
-                topic,
-                "Delete",
-                -1,
-            ));
+            let tools = context.destination.tools();
+            return Err(refused(error, &tools, topic, "Delete", -1));
         }
     }
     let deadline = Instant::now() + GONE_DEADLINE;

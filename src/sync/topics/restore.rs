@@ -88,13 +88,8 @@ async fn restore_configs(
             subject: Arc::clone(topic),
             refusal,
         };
-        return Err(refused(
-            error,
-            &context.destination.tools(),
-            topic,
-            "AlterConfigs",
-            -1,
-        ));
+        let tools = context.destination.tools();
+        return Err(refused(error, &tools, topic, "AlterConfigs", -1));
     }
     if !altered.refused.is_empty() {
         let found = destination_configs(context, &connection, topic).await?;

@@ -145,7 +145,7 @@ fn policy_note(cluster: &str, rights: &[String]) -> String {
     )
 }
 
-/// The complete scripts. Asks the clusters only for their versions and authorizers, so it also works before truemirror can log in.
+/// The complete scripts. Needs no response of a cluster, so it also works before truemirror can log in.
 pub async fn grants(config: &Config, flags: &GrantFlags) -> Grants {
     let (mut reached, mut notes) = (Vec::new(), Vec::new());
     let all = accounts(config, Extras::default(), &[]);
