@@ -9,7 +9,7 @@ use crate::cli::survey::{Connected, Pair, SurveyError};
 use crate::kafka::admin::AdminError;
 use crate::kafka::connection::RequestError;
 use crate::kafka::quotas::describe_scram_users;
-use crate::kafka::tools::Tools;
+use crate::kafka::tools::{Tools, quoted};
 
 const WHAT: &str = "SCRAM user";
 
@@ -59,8 +59,9 @@ fn missing_users(mirror: &str, source: &Users, destination: &Users, tools: &Tool
             .collect();
         let row = Row::new(mirror, WHAT, &**user, Action::ByHand);
         rows.push(row.to(missing.join(", ")).remark(format!(
-            "{} --alter --entity-type users --entity-name '{user}' --add-config '{}'",
+            "{} --alter --entity-type users --entity-name {} --add-config '{}'",
             tools.command("kafka-configs.sh"),
+            quoted(user),
             credentials.join(",")
         )));
     }
@@ -99,7 +100,7 @@ mod tests {
         assert_eq!(named, [("alice", wanted), ("bob", wanted)]);
         assert_eq!(
             rows[1].remark,
-            "kafka-configs.sh --bootstrap-server b:9092 --alter --entity-type users --entity-name 'bob' --add-config \
+            "kafka-configs.sh --bootstrap-server b:9092 --alter --entity-type users --entity-name bob --add-config \
              'SCRAM-SHA-512=[password=PASSWORD]'"
         );
     }
