@@ -143,6 +143,31 @@ async fn a_mirror_does_not_begin_with_a_new_topic_after_a_stop_of_all() {
     }
 }
 
+#[tokio::test]
+async fn only_a_topic_that_is_not_stopped_fails_when_its_source_lacks_it() {
+    for (desired, fails) in [
+        (DesiredState::Mirroring, true),
+        (DesiredState::Stopped, false),
+    ] {
+        let mut record = begun();
+        if let Some(StateValue::Topic(topic)) = &mut record.value {
+            topic.desired = desired;
+        }
+        let (mut reconciler, _shown) = reconciler_of_all(Handle::of_reader(vec![record]));
+        listed(&mut reconciler, &[], &[]);
+        listed(&mut reconciler, &[], &[]);
+        let gate = &reconciler.topics.get("t").unwrap().entry().gate;
+        assert_eq!(
+            matches!(
+                gate,
+                crate::domain::topics::desired::TopicGate::Failed { .. }
+            ),
+            fails,
+            "{gate:?}"
+        );
+    }
+}
+
 #[tokio::test(start_paused = true)]
 async fn topics_are_unknown_until_the_sources_state_topic_is_read_or_given_up() {
     let (mut reconciler, shown) = reconciler_of_all(Handle::of_reader(vec![begun()]));

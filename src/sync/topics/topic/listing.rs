@@ -254,9 +254,12 @@ impl Topic {
 
     /// Handles a listing of the source that lacks the topic.
     pub(crate) fn missed(&mut self, context: &Context, effects: &mut Effects) {
-        // A way back that recreates the source topic deletes it for a moment.
+        // A way back that recreates the source topic deletes it for a moment. A process that starts during a way back never gets ready.
+        let is_finished = context
+            .record(&self.name)
+            .is_some_and(|record| !record.is_unfinished());
         let is_stopped = context.desired(&self.name) == DesiredState::Stopped
-            && self.ready
+            && (self.ready || is_finished)
             && self.states(context).all(|value| {
                 matches!(
                     value.state,
