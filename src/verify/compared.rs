@@ -140,7 +140,11 @@ impl Compared {
 
     /// Compares a control batch or an aborted batch of the source. The source's cleaner has removed no record at these offsets.
     fn take_without_records(&mut self, batch: &VisibleBatch) -> Option<AlignFailure> {
-        let may_be_filled = is_of_truemirror(batch.producer_id);
+        // An owner that never compared the logs can have counted the control record of an earlier owner's stop as copied.
+        let reverse = self.shared.fact.filter(|_| self.shared.from_destination);
+        let is_unproved =
+            reverse.is_some_and(|fact| fact.history.source_epoch == LeaderEpoch::NONE);
+        let may_be_filled = is_of_truemirror(batch.producer_id) && !is_unproved;
         while let Some((record, producer_id)) = self
             .destination
             .pop_front_if(|(record, _)| record.offset < batch.end_offset)
@@ -386,6 +390,21 @@ mod tests {
         assert_eq!(at(Author::Itself, 3), None);
         assert_eq!(at(Author::Itself, 4), Some(0));
         assert_eq!(at(Author::Reverse, 4), None);
+    }
+
+    #[test]
+    fn an_unproved_end_of_the_other_direction_explains_no_filler() {
+        let history = History {
+            copied_end: 1,
+            log_end: Some(2),
+            ..History::unknown((TopicId::default(), TopicId::default()))
+        };
+        let author = Author::Reverse;
+        let shared = Shared::of([Fact { history, author }]);
+        assert_eq!(
+            difference(shared, &[control(0, TRUEMIRROR)], &[record(0, "a")]),
+            Some(0)
+        );
     }
 
     #[test]
