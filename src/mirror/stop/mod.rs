@@ -119,6 +119,14 @@ fn take_source_ends(
                 cause: Cause::Diverged { offset },
             }
         }
+        // The source has lost records. The next fetch finds the offset from which both logs differ, and the WARN counts from there.
+        (Ok(ends), None)
+            if partition.machine().is_positioned()
+                && ends.high_watermark < partition.machine().acknowledged_end() =>
+        {
+            partition.source_mut().responded(Instant::now());
+            Event::SourceSilent
+        }
         (Ok(ends), _) => {
             partition.source_mut().responded(Instant::now());
             Event::SourceEnds(ends)
