@@ -37,7 +37,7 @@ use super::nodes::{Installation, default_version, random_uuid};
 use super::proxy::{Proxy, ProxyHandle};
 use super::{HANG, client, poll_until, process, started_once};
 
-/// Node id of a controller that has a process of its own, or of ZooKeeper.
+/// Node id of the first controller that has a process of its own, or of ZooKeeper.
 pub const CONTROLLER_ID: i32 = 100;
 
 /// The error code of a controller that is slow; what was asked for may have been done.
@@ -52,6 +52,12 @@ pub struct ClusterOptions {
     pub brokers: i32,
     /// The controller runs in a process of its own (id 100), so that every broker may be killed. Otherwise node 1 is both.
     pub separate_controller: bool,
+    /// Separate controllers, with ids 100, 101, 102.
+    pub controllers: i32,
+    /// The racks of the brokers, in the order of their ids. Empty for brokers without a rack.
+    pub racks: &'static [&'static str],
+    /// The finalized features are those of this older release, as after an upgrade that nobody has finalized.
+    pub release_version: Option<&'static str>,
     /// The separate controller is a ZooKeeper, as Kafka before 4.0 may have it.
     pub zookeeper: bool,
     /// Added to every node's server.properties; the last word.
@@ -73,6 +79,9 @@ impl ClusterOptions {
             name: name.into(),
             brokers: 1,
             separate_controller: false,
+            controllers: 1,
+            racks: &[],
+            release_version: None,
             zookeeper: false,
             server_properties: Vec::new(),
             kafka_version: default_version(),
@@ -152,7 +161,7 @@ pub struct KafkaCluster {
     installation: Installation,
     cluster_id: String,
     directory: PathBuf,
-    controller_port: u16,
+    controller_ports: Vec<u16>,
     nodes: Mutex<BTreeMap<i32, Node>>,
     proxy: Option<Proxy>,
 }
@@ -182,7 +191,9 @@ impl KafkaCluster {
         let mut cluster = Self {
             installation,
             cluster_id: random_uuid(),
-            controller_port: process::free_port(),
+            controller_ports: (0..options.controllers)
+                .map(|_| process::free_port())
+                .collect(),
             nodes: Mutex::new(BTreeMap::new()),
             proxy: None,
             directory,
@@ -195,7 +206,7 @@ impl KafkaCluster {
                 let data = cluster.directory.join(format!("data-{id}"));
                 if cluster.options.zookeeper {
                     std::fs::create_dir(&data).unwrap();
-                } else {
+                } else if cluster.options.release_version.is_none() {
                     cluster.installation.format(&data, &cluster.cluster_id, *id);
                 }
                 let node = Node {
@@ -218,6 +229,9 @@ impl KafkaCluster {
             cluster.proxy = Some(Proxy::start(upstreams));
         }
         for id in ids {
+            if let Some(release) = cluster.options.release_version {
+                cluster.format_as(id, release).await;
+            }
             cluster.launch(id);
         }
         cluster.wait_ready().await;
@@ -261,9 +275,21 @@ impl KafkaCluster {
         &self.cluster_id
     }
 
-    /// Where the controller listens.
+    /// Where the first controller listens.
     pub fn controller(&self) -> String {
-        format!("127.0.0.1:{}", self.controller_port)
+        format!("127.0.0.1:{}", self.controller_ports[0])
+    }
+
+    /// Where each controller listens, by its node id.
+    pub fn controllers(&self) -> BTreeMap<i32, SocketAddr> {
+        let first = if self.options.separate_controller {
+            CONTROLLER_ID
+        } else {
+            1
+        };
+        let ports = self.controller_ports.iter();
+        let addresses = ports.map(|port| SocketAddr::from(([127, 0, 0, 1], *port)));
+        (first..).zip(addresses).collect()
     }
 
     /// Where the logs of its processes and the data lie.
@@ -768,7 +794,7 @@ impl KafkaCluster {
     fn node_ids(&self) -> Vec<i32> {
         let mut ids = self.broker_ids();
         if self.options.separate_controller {
-            ids.push(CONTROLLER_ID);
+            ids.extend(self.controllers().into_keys());
         }
         ids
     }
@@ -895,6 +921,16 @@ impl KafkaCluster {
         }
     }
 
+    /// Formats the log directory of a node with Kafka's tool, because the template has the newest features.
+    async fn format_as(&self, id: i32, release: &str) {
+        let properties = self.directory.join(format!("node-{id}.properties"));
+        let text = self.server_properties(id, &self.nodes()[&id]);
+        std::fs::write(&properties, text).unwrap();
+        let (id, file) = (self.cluster_id(), properties.to_str().unwrap());
+        let args = ["format", "-t", id, "-c", file, "--release-version", release];
+        self.tool("kafka.tools.StorageTool", &args).await;
+    }
+
     fn launch(&self, id: i32) {
         let mut nodes = self.nodes();
         let node = nodes.get_mut(&id).expect("a node of this cluster");
@@ -904,7 +940,7 @@ impl KafkaCluster {
             let text = format!(
                 "dataDir={}\nclientPort={}\nclientPortAddress=127.0.0.1\nadmin.enableServer=false\n",
                 node.data.display(),
-                self.controller_port
+                self.controller_ports[0]
             );
             ("org.apache.zookeeper.server.quorum.QuorumPeerMain", text)
         } else {
@@ -919,40 +955,35 @@ impl KafkaCluster {
 
     fn server_properties(&self, id: i32, node: &Node) -> String {
         let combined = !self.options.separate_controller && id == 1;
-        let controller = combined || id == CONTROLLER_ID;
+        let controller = combined || id >= CONTROLLER_ID;
         let roles = match (combined, controller) {
             (true, _) => "broker,controller",
             (false, true) => "controller",
             (false, false) => "broker",
         };
         let mut listeners = Vec::new();
-        if id != CONTROLLER_ID {
+        if id < CONTROLLER_ID {
             listeners.push(format!("CLIENT://127.0.0.1:{}", node.client_port));
             listeners.push(format!("INTERNAL://127.0.0.1:{}", node.internal_port));
         }
         if controller {
-            listeners.push(format!("CONTROLLER://127.0.0.1:{}", self.controller_port));
+            listeners.push(format!("CONTROLLER://{}", self.controllers()[&id]));
         }
-        let controller_id = if self.options.separate_controller {
-            CONTROLLER_ID
-        } else {
-            1
-        };
-        let controller = format!("127.0.0.1:{}", self.controller_port);
+        let voters = self.controllers().into_iter();
+        let voters: Vec<_> = voters
+            .map(|(id, address)| format!("{id}@{address}"))
+            .collect();
         let mut properties: Vec<(&str, String)> = if self.options.zookeeper {
             vec![
                 ("broker.id", id.to_string()),
-                ("zookeeper.connect", controller),
+                ("zookeeper.connect", self.controller()),
             ]
         } else {
             vec![
                 ("node.id", id.to_string()),
                 ("process.roles", roles.into()),
                 ("controller.listener.names", "CONTROLLER".into()),
-                (
-                    "controller.quorum.voters",
-                    format!("{controller_id}@{controller}"),
-                ),
+                ("controller.quorum.voters", voters.join(",")),
             ]
         };
         properties.extend([
@@ -966,7 +997,10 @@ impl KafkaCluster {
                 ),
             ),
         ]);
-        if id != CONTROLLER_ID {
+        if let Some(rack) = self.options.racks.get(id as usize - 1) {
+            properties.push(("broker.rack", (*rack).into()));
+        }
+        if id < CONTROLLER_ID {
             properties.push(("inter.broker.listener.name", "INTERNAL".into()));
             properties.push((
                 "advertised.listeners",

@@ -28,9 +28,10 @@ const US: i32 = 900;
 
 /// The table that lets truemirror join these brokers.
 fn table(cluster: &KafkaCluster) -> String {
+    let controllers = cluster.controllers().into_values();
+    let controllers: Vec<_> = controllers.map(|address| address.to_string()).collect();
     format!(
-        "[destination.takeover]\ncontrollers = [{:?}]\nbroker_id = {US}\nbind = \"127.0.0.1:{}\"\n",
-        cluster.controller(),
+        "[destination.takeover]\ncontrollers = {controllers:?}\nbroker_id = {US}\nbind = \"127.0.0.1:{}\"\n",
         free_port(),
     )
 }

@@ -4,15 +4,69 @@ mod compacted;
 mod kills;
 mod large;
 mod pauses;
+mod placement;
+mod quorum;
 mod refusals;
 mod secured;
 mod tiered;
+
+use std::sync::{Arc, Mutex, mpsc};
+
+use tokio::sync::Notify;
 
 use super::*;
 use crate::support::poll_until;
 use crate::support::producer::{Load, every_partition};
 use crate::support::status::scaled;
 use crate::support::steps::{stop_and_time, wait_mirroring};
+
+/// The first request of a takeover that changes a partition. truemirror is fenced and not cordoned then.
+const ALTER_PARTITION_REASSIGNMENTS: i16 = 45;
+
+/// truemirror is unfenced and in sync at this request.
+const ELECT_LEADERS: i16 = 43;
+
+/// A new topic with five records on every broker, and the cut that removes them.
+async fn five_records(brokers: &KafkaCluster, cluster: &Cluster) -> (String, Vec<Cut>) {
+    let topic = unique("cut");
+    let all = brokers.broker_ids().len() as i16;
+    brokers.create_topic(&topic, 1, all, &[]).await;
+    produce(brokers, &topic, 0, &records(1, 5)).await;
+    let cuts = cuts(cluster, &topic, &[(0, 5)]).await;
+    (topic, cuts)
+}
+
+/// Drives `work` until its next request of this API is in the proxy. The proxy stands still until the returned sender is dropped.
+async fn hold_at(
+    brokers: &KafkaCluster,
+    api_key: i16,
+    work: impl Future<Output: std::fmt::Debug>,
+) -> mpsc::Sender<()> {
+    let arrived = Arc::new(Notify::new());
+    let (release, released) = mpsc::channel();
+    let (signal, released) = (Arc::clone(&arrived), Mutex::new(released));
+    let hold = Action::AnswerItself(Arc::new(move |_: &[u8]| {
+        signal.notify_one();
+        released.lock().unwrap().recv().unwrap_err();
+        None
+    }));
+    brokers.proxy().add(Rule::on(api_key, hold).once());
+    tokio::select! {
+        ended = work => panic!("the takeover has ended before request {api_key}: {ended:?}"),
+        () = arrived.notified() => release,
+    }
+}
+
+/// Brokers convert the name to upper case, and find a leader only by that name.
+#[tokio::test(flavor = "multi_thread")]
+async fn the_listener_of_the_brokers_can_be_named_in_lower_case() {
+    let options = KafkaOptions::new("takeover-case").with("inter.broker.listener.name", "internal");
+    let brokers = &KafkaCluster::start(options).await;
+    let (cluster, takeover) = takeover(brokers);
+    let (topic, cuts) = five_records(brokers, &cluster).await;
+    takeover.cut(&cuts).await.unwrap();
+    assert_replicas_end_at(brokers, &topic, 0, 0).await;
+}
 
 #[tokio::test(flavor = "multi_thread")]
 async fn brokers_that_cannot_cordon_directories_do_it_too() {

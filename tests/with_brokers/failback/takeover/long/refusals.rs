@@ -1,7 +1,7 @@
 //! Clusters on which a takeover would be unsafe. truemirror names the obstacle and removes nothing.
 
 use super::*;
-use crate::security::acls::{self, ALLOW, CLUSTER, LITERAL, rule};
+use crate::security::acls::{self, ALL, ALLOW, CLUSTER, LITERAL, PREFIXED, TOPIC, rule};
 use crate::support::security::{PASSWORD, secret_file, with_sasl};
 use crate::support::status::wait_failed;
 use crate::support::steps::end_of;
@@ -64,6 +64,39 @@ async fn a_missing_right_and_a_shared_listener() {
     )
     .await;
     refuses(brokers, configure, "use the same listener").await;
+}
+
+/// Brokers list only the topics that a user may describe, so truemirror would not find its replicas in other topics.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_user_who_cannot_describe_all_topics() {
+    const DESCRIBE: i8 = 8;
+    const JOINS: &str = "truemirror can join the brokers";
+    let turn = acls::guarded_pair().await;
+    let brokers = turn.destination;
+    let password = secret_file(brokers.directory(), PASSWORD);
+    let text = format!(
+        "{}[destination.security]\nprotocol = \"SASL_PLAINTEXT\"\nsasl_mechanism = \"PLAIN\"\n\
+         username = \"mirror\"\npassword_file = {password:?}\n",
+        truncating(turn.source, brokers, &["mirrored"]),
+    );
+    let file = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(file.path(), text).unwrap();
+    let own = [
+        (CLUSTER, "kafka-cluster", LITERAL),
+        (TOPIC, "mirrored", PREFIXED),
+    ];
+    let own = own.map(|resource| rule(resource, "mirror", "*", ALL, ALLOW));
+    acls::create(brokers, &own).await;
+    let (_, printed) = check(file.path(), &["--json"]).await;
+    assert!(!printed.contains(JOINS), "{printed}");
+    assert!(
+        printed.contains("grant Describe on all topics"),
+        "{printed}"
+    );
+    let all = rule((TOPIC, "*", LITERAL), "mirror", "*", DESCRIBE, ALLOW);
+    acls::create(brokers, &[all]).await;
+    let (_, printed) = check(file.path(), &["--json"]).await;
+    assert!(printed.contains(JOINS), "{printed}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
