@@ -32,11 +32,36 @@ const LEASE: Duration = Duration::from_secs(3);
 /// How long a controller may take to fence or unfence us.
 const CHANGE_LIMIT: Duration = Duration::from_secs(10);
 
+/// The state that the heartbeats request.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum BrokerState {
+    /// Fenced and not cordoned. Only then can we be added to a partition, and the controller can place new partitions on us.
+    Assignable,
+    /// Unfenced, and cordoned if the controllers obey that.
+    Unfenced,
+    /// Fenced, and cordoned if the controllers obey that.
+    Fenced,
+}
+
+impl BrokerState {
+    const fn is_fenced(self) -> bool {
+        !matches!(self, Self::Unfenced)
+    }
+
+    fn cordoned(self, directory: Uuid) -> Vec<Uuid> {
+        match self {
+            Self::Assignable => Vec::new(),
+            Self::Unfenced | Self::Fenced => vec![directory],
+        }
+    }
+}
+
 /// The controller's last response to a heartbeat.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct HeartbeatStatus {
     /// When the heartbeat was sent.
     sent: Instant,
+    requested: BrokerState,
     is_fenced: bool,
 }
 
@@ -54,9 +79,9 @@ pub(super) fn is_alive(heartbeats: &Heartbeats) -> bool {
 pub(super) struct Broker {
     pub(super) id: BrokerId,
     pub(super) epoch: i64,
-    /// True if new partitions are kept away from us while we are unfenced.
+    /// True if the controllers obey our cordon.
     pub(super) cordons: bool,
-    wants_fence: watch::Sender<bool>,
+    wanted: watch::Sender<BrokerState>,
     heartbeats: Heartbeats,
     _heartbeat: JoinSet<()>,
 }
@@ -81,7 +106,7 @@ impl Registration<'_> {
         Uuid(hash.as_ref().first_chunk().copied().unwrap_or_default())
     }
 
-    /// Registers the broker. It begins fenced: no partition is led by it, and none is placed on it.
+    /// Registers the broker. It begins as [`BrokerState::Assignable`].
     pub(super) async fn register(
         self,
         mut controllers: Controllers,
@@ -94,6 +119,7 @@ impl Registration<'_> {
             listener,
             rack,
             features,
+            cordons,
         } = self.cluster_info;
         let features = features.iter().map(|feature| Feature {
             name: Arc::clone(&feature.name),
@@ -122,17 +148,16 @@ impl Registration<'_> {
             .error_code
             .ok()
             .map_err(|code| refused(&controllers, self.id, code))?;
-        let version = controllers.active.as_ref();
-        let version = version.and_then(|active| active.version_of::<BrokerHeartbeatRequest>().ok());
-        let cordons = version.is_some_and(|version| version >= 2);
+        // A later response renews no lease. A frozen controller must not keep us from its successor until our session ends.
+        controllers.timeout = controllers.timeout.min(LEASE);
         let heartbeats = statuses.subscribe();
-        let (wants_fence, wanted) = watch::channel(true);
+        let (wanted, changes) = watch::channel(BrokerState::Assignable);
         let heartbeat = HeartbeatTask {
             controllers,
             id: self.id,
             epoch: response.broker_epoch,
             directory: cordons.then_some(directory),
-            wanted,
+            wanted: changes,
             statuses,
         };
         let mut task = JoinSet::new();
@@ -140,12 +165,12 @@ impl Registration<'_> {
         let broker = Broker {
             id: self.id,
             epoch: response.broker_epoch,
-            cordons,
-            wants_fence,
+            cordons: *cordons,
+            wanted,
             heartbeats,
             _heartbeat: task,
         };
-        broker.fence(true).await?;
+        broker.change(BrokerState::Assignable).await?;
         Ok(broker)
     }
 }
@@ -157,16 +182,34 @@ fn refused(controllers: &Controllers, id: BrokerId, code: ErrorCode) -> Takeover
              ended a moment ago"
         )),
         ErrorCode::CLUSTER_AUTHORIZATION_FAILED => controllers.denied("BrokerRegistration"),
+        ErrorCode::REQUEST_TIMED_OUT => TakeoverError::Passing(format!(
+            "the controllers have not registered broker {id}: {code}"
+        )),
         code => {
             TakeoverError::Refused(format!("the controllers refuse BrokerRegistration: {code}"))
         }
     }
 }
 
+/// True if this response to a heartbeat says that the registration is gone, or belongs to another process now.
+fn ends_registration(code: ErrorCode) -> bool {
+    code == ErrorCode::STALE_BROKER_EPOCH || code == ErrorCode::BROKER_ID_NOT_REGISTERED
+}
+
 impl Broker {
-    /// True while the controllers surely take us for alive.
-    pub(super) fn is_alive(&self) -> bool {
-        is_alive(&self.heartbeats)
+    /// Fails unless the controllers surely take us for alive.
+    pub(super) fn check_alive(&self) -> Result<(), TakeoverError> {
+        match is_alive(&self.heartbeats) {
+            true => Ok(()),
+            false => Err(TakeoverError::Passing(
+                "the controllers do not answer heartbeats".to_owned(),
+            )),
+        }
+    }
+
+    /// True until a controller says that the registration is gone.
+    pub(super) fn is_registered(&self) -> bool {
+        self.heartbeats.borrow().is_some()
     }
 
     /// True if the controller has fenced us. A fenced broker leads nothing.
@@ -176,13 +219,15 @@ impl Broker {
             .is_none_or(|status| status.is_fenced)
     }
 
-    /// Changes whether we are fenced, and waits until the controller has done it.
-    pub(super) async fn fence(&self, is_fenced: bool) -> Result<(), TakeoverError> {
+    /// Changes our state, and waits until the controller has done it.
+    pub(super) async fn change(&self, state: BrokerState) -> Result<(), TakeoverError> {
         let mut heartbeats = self.heartbeats.clone();
-        self.wants_fence.send_replace(is_fenced);
-        let begun = Instant::now();
+        let (begun, is_fenced) = (Instant::now(), state.is_fenced());
+        self.wanted.send_replace(state);
         let is_done = |status: &Option<HeartbeatStatus>| {
-            status.is_some_and(|status| status.sent >= begun && status.is_fenced == is_fenced)
+            status.is_some_and(|status| {
+                status.sent >= begun && status.requested == state && status.is_fenced == is_fenced
+            })
         };
         match timeout(CHANGE_LIMIT, heartbeats.wait_for(is_done)).await {
             Ok(Ok(_)) => Ok(()),
@@ -202,25 +247,23 @@ struct HeartbeatTask {
     epoch: i64,
     /// Our only log directory, if the controllers can cordon it.
     directory: Option<Uuid>,
-    wanted: watch::Receiver<bool>,
+    wanted: watch::Receiver<BrokerState>,
     statuses: watch::Sender<Option<HeartbeatStatus>>,
 }
 
 impl HeartbeatTask {
     async fn run(mut self) {
         loop {
-            let wants_fence = *self.wanted.borrow_and_update();
+            let requested = *self.wanted.borrow_and_update();
             let request = BrokerHeartbeatRequest {
                 broker_id: self.id,
                 broker_epoch: self.epoch,
                 // We need no metadata log. The controller unfences only beyond our last registration, which can be later than the epoch.
                 current_metadata_offset: i64::MAX,
-                want_fence: wants_fence,
-                // An unfenced broker without this would get its share of all new partitions.
-                cordoned_log_dirs: self.directory.map(|directory| match wants_fence {
-                    true => Vec::new(),
-                    false => vec![directory],
-                }),
+                want_fence: requested.is_fenced(),
+                cordoned_log_dirs: self
+                    .directory
+                    .map(|directory| requested.cordoned(directory)),
                 ..BrokerHeartbeatRequest::default()
             };
             let sent = Instant::now();
@@ -228,11 +271,16 @@ impl HeartbeatTask {
             let mut is_done = false;
             match self.controllers.call(&request, code).await {
                 Ok(response) if response.error_code.is_none() => {
-                    is_done = response.is_fenced == wants_fence;
+                    is_done = response.is_fenced == requested.is_fenced();
                     self.statuses.send_replace(Some(HeartbeatStatus {
                         sent,
+                        requested,
                         is_fenced: response.is_fenced,
                     }));
+                }
+                Ok(response) if ends_registration(response.error_code) => {
+                    self.statuses.send_replace(None);
+                    return;
                 }
                 Ok(response) => {
                     debug!(broker = self.id.0, code = %response.error_code, "heartbeat refused");
@@ -245,6 +293,48 @@ impl HeartbeatTask {
                 () = sleep(if is_done { INTERVAL } else { SOON }) => {}
                 changed = self.wanted.changed() => if changed.is_err() { return },
             }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_cordon_is_lifted_only_to_join_a_partition() {
+        for (state, is_fenced, cordoned) in [
+            (BrokerState::Assignable, true, 0),
+            (BrokerState::Unfenced, false, 1),
+            (BrokerState::Fenced, true, 1),
+        ] {
+            let found = (state.is_fenced(), state.cordoned(Uuid([7; 16])).len());
+            assert_eq!(found, (is_fenced, cordoned), "{state:?}");
+        }
+    }
+
+    #[test]
+    fn a_change_of_the_controller_ends_no_registration() {
+        for (code, ends) in [
+            (ErrorCode::NOT_CONTROLLER, false),
+            (ErrorCode::REQUEST_TIMED_OUT, false),
+            (ErrorCode::STALE_BROKER_EPOCH, true),
+            (ErrorCode::BROKER_ID_NOT_REGISTERED, true),
+        ] {
+            assert_eq!(ends_registration(code), ends, "{code}");
+        }
+    }
+
+    #[test]
+    fn a_registration_is_retried_unless_an_operator_must_act() {
+        for (code, is_retriable) in [
+            (ErrorCode::REQUEST_TIMED_OUT, true),
+            (ErrorCode::DUPLICATE_BROKER_REGISTRATION, true),
+            (ErrorCode::CLUSTER_AUTHORIZATION_FAILED, false),
+            (ErrorCode::UNSUPPORTED_VERSION, false),
+        ] {
+            let found = matches!(refused(BrokerId(9), code), TakeoverError::Passing(_));
+            assert_eq!(found, is_retriable, "{code}");
         }
     }
 }

@@ -3,10 +3,21 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use kafka_protocol::messages::MetadataRequest;
+use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
+
 use super::error::TakeoverError;
+use crate::domain::takeover::{largest_rack, obeys_cordon};
 use crate::kafka::admin::{describe_broker_configs, effective};
-use crate::kafka::cluster::{Cluster, Lane, Topics};
+use crate::kafka::cluster::{Cluster, Lane, Metadata, Topics};
+use crate::wire::api::admin::text;
 use crate::wire::api::api_versions::{ApiVersionsRequest, SupportedFeatureKey};
+use crate::wire::error_code::ErrorCode;
+
+const WHAT: &str = "the destination does not say how its brokers are set up";
+
+/// No topic can have this name, so only a right on all topics covers it.
+const ALL_TOPICS: &str = "*";
 
 /// How Kafka numbers security protocols (`SecurityProtocol`).
 const PROTOCOLS: [(&str, i16); 4] = [
@@ -22,9 +33,11 @@ pub(super) struct ClusterInfo {
     pub(super) cluster_id: Arc<str>,
     /// The listener that brokers use among themselves.
     pub(super) listener: BrokerListener,
-    /// The rack of a real broker. Kafka places replicas on each rack, even if all of its brokers are fenced.
+    /// The rack in which a fenced broker gets the fewest new replicas.
     pub(super) rack: Option<Arc<str>>,
     pub(super) features: Vec<SupportedFeatureKey>,
+    /// True if the controllers keep new partitions away from a cordoned broker.
+    pub(super) cordons: bool,
 }
 
 /// The listener that brokers use among themselves.
@@ -41,9 +54,13 @@ pub(super) struct BrokerListener {
 }
 
 impl BrokerListener {
-    /// Finds the listener in the configs of a broker.
+    /// Finds the listener in the configs of a broker. Brokers convert the names of listeners and protocols to upper case, and find a
+    /// leader only by that name.
     fn of(config: impl Fn(&str) -> Option<Arc<str>>) -> Result<Self, String> {
-        let found = |key| config(key).filter(|value| !value.is_empty());
+        let found = |key| {
+            let value = config(key).filter(|value| !value.is_empty());
+            value.map(|value| Arc::<str>::from(value.to_uppercase()))
+        };
         let protocol = found("security.inter.broker.protocol");
         let protocol = protocol.unwrap_or_else(|| "PLAINTEXT".into());
         let name = found("inter.broker.listener.name").unwrap_or(protocol);
@@ -52,8 +69,8 @@ impl BrokerListener {
             .split(',')
             .filter_map(|pair| pair.trim().split_once(':'));
         // Without an entry, the name of the listener is the name of its protocol.
-        let protocol = pairs.find(|(listener, _)| listener.eq_ignore_ascii_case(&name));
-        let protocol = protocol.map_or(&*name, |(_, protocol)| protocol);
+        let protocol = pairs.find(|(listener, _)| listener.trim() == &*name);
+        let protocol = protocol.map_or(&*name, |(_, protocol)| protocol.trim());
         let known = PROTOCOLS.iter().find(|(known, _)| *known == protocol);
         let Some((_, number)) = known else {
             return Err(format!(
@@ -67,9 +84,10 @@ impl BrokerListener {
         let names = listeners.split(',').filter_map(|one| one.split_once("://"));
         let others = names.filter(|(other, _)| {
             let other = other.trim();
-            !other.eq_ignore_ascii_case(&name) && !is_controllers(other)
+            other != &*name && !is_controllers(other)
         });
-        let mechanism = found("sasl.mechanism.inter.broker.protocol");
+        let mechanism = config("sasl.mechanism.inter.broker.protocol");
+        let mechanism = mechanism.filter(|value| !value.is_empty());
         let mechanism = mechanism.unwrap_or_else(|| "GSSAPI".into());
         Ok(Self {
             name: Arc::clone(&name),
@@ -81,19 +99,47 @@ impl BrokerListener {
     }
 }
 
+/// Lists the brokers, and sends [`ALL_TOPICS`] with the same request. That name must not get into the topics of `cluster`.
+async fn list_brokers(cluster: &Cluster, timeout: Duration) -> Result<Metadata, TakeoverError> {
+    let topic = MetadataRequestTopic::default().with_name(Some(text(ALL_TOPICS)));
+    let request = MetadataRequest::default()
+        .with_topics(Some(vec![topic]))
+        .with_allow_auto_topic_creation(false);
+    let connection = cluster.any(Lane::Control).await;
+    let connection = connection.map_err(|error| TakeoverError::retriable(WHAT, &error))?;
+    let response = connection.call(&request, timeout).await;
+    let response = response.map_err(|error| TakeoverError::retriable(WHAT, &error))?;
+    Ok(Metadata::from_response(response))
+}
+
+/// Refuses a user who would not see a replica on truemirror. `code` is the error of [`ALL_TOPICS`]. Brokers check the right before the
+/// name.
+fn check_describe(code: Option<ErrorCode>) -> Result<(), TakeoverError> {
+    if code == Some(ErrorCode::TOPIC_AUTHORIZATION_FAILED) {
+        return Err(TakeoverError::Refused(
+            "truemirror must find the new partitions that the controllers place on it while it is a broker: grant Describe on all topics \
+             (--topic '*') to the user of [destination.security]"
+                .to_owned(),
+        ));
+    }
+    Ok(())
+}
+
 /// Reads the settings from a real broker.
 pub(super) async fn describe(
     cluster: &Cluster,
     timeout: Duration,
 ) -> Result<ClusterInfo, TakeoverError> {
-    const WHAT: &str = "the destination does not say how its brokers are set up";
-    let metadata = cluster.refresh(Topics::Named(Vec::new())).await;
-    let metadata = metadata.map_err(|error| TakeoverError::retriable(WHAT, &error))?;
+    let metadata = list_brokers(cluster, timeout).await?;
     let Some((id, node)) = metadata.brokers.first_key_value() else {
         return Err(TakeoverError::Passing(format!(
             "{WHAT}: it lists no broker"
         )));
     };
+    if cluster.leaders().brokers.get(id) != Some(node) {
+        let refreshed = cluster.refresh(Topics::Named(Vec::new())).await;
+        refreshed.map_err(|error| TakeoverError::retriable(WHAT, &error))?;
+    }
     let connection = cluster.broker(*id, Lane::Control).await;
     let connection = connection.map_err(|error| TakeoverError::retriable(WHAT, &error))?;
     let configs = describe_broker_configs(&connection, *id, timeout).await;
@@ -113,6 +159,7 @@ pub(super) async fn describe(
         let reason = "the destination uses ZooKeeper, and truncation needs KRaft: set on_divergence = \"recreate\"";
         return Err(TakeoverError::Refused(reason.to_owned()));
     }
+    check_describe(metadata.topics.get(ALL_TOPICS).map(|topic| topic.error))?;
     let listener =
         BrokerListener::of(|key| configs.get(key).cloned()).map_err(TakeoverError::Refused)?;
     let request = ApiVersionsRequest {
@@ -121,10 +168,14 @@ pub(super) async fn describe(
     };
     let versions = connection.call(&request, timeout).await;
     let versions = versions.map_err(|error| TakeoverError::retriable(WHAT, &error))?;
+    let mut finalized = versions.finalized_features.iter();
+    let metadata_version = finalized.find(|feature| &*feature.name == "metadata.version");
+    let racks = metadata.brokers.values().map(|node| node.rack.clone());
     Ok(ClusterInfo {
         cluster_id: metadata.cluster_id.clone().unwrap_or_default(),
         listener,
-        rack: node.rack.clone(),
+        rack: largest_rack(&racks.collect::<Vec<_>>()),
+        cordons: obeys_cordon(metadata_version.map(|feature| feature.max_version_level)),
         features: versions.supported_features,
     })
 }
@@ -134,8 +185,20 @@ mod tests {
     use super::*;
 
     #[test]
+    fn only_a_missing_right_on_all_topics_is_refused() {
+        for (code, is_allowed) in [
+            (Some(ErrorCode::INVALID_TOPIC_EXCEPTION), true),
+            (Some(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION), true),
+            (None, true),
+            (Some(ErrorCode::TOPIC_AUTHORIZATION_FAILED), false),
+        ] {
+            assert_eq!(check_describe(code).is_ok(), is_allowed, "{code:?}");
+        }
+    }
+
+    #[test]
     fn the_listener_of_the_brokers_is_found_in_their_configs() {
-        let map = "CLIENT:SASL_SSL,INTERNAL:SSL,CONTROLLER:PLAINTEXT,PLAINTEXT:PLAINTEXT";
+        let map = "CLIENT:SASL_SSL,INTERNAL:SSL,CONTROLLER:PLAINTEXT,PLAINTEXT:PLAINTEXT,lower : sasl_ssl";
         // (name, protocol, advertised listeners; name, number, shared)
         for (name, protocol, listeners, wanted) in [
             (
@@ -154,6 +217,14 @@ mod tests {
             ("", "PLAINTEXT", "PLAINTEXT://a:1", ("PLAINTEXT", 0, true)),
             ("", "", "PLAINTEXT://a:1,SSL://a:2", ("PLAINTEXT", 0, false)),
             ("SSL", "", "SSL://a:2", ("SSL", 1, true)),
+            ("internal", "", "INTERNAL://a:2", ("INTERNAL", 1, true)),
+            (
+                "lower",
+                "",
+                "lower://a:2,controller://a:3",
+                ("LOWER", 3, true),
+            ),
+            ("", "ssl", "ssl://a:2,client://a:3", ("SSL", 1, false)),
         ] {
             let config = |key: &str| -> Option<Arc<str>> {
                 match key {

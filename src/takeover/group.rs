@@ -2,13 +2,13 @@
 //! `domain::takeover` does.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 use tracing::{debug, info, warn};
 
-use super::broker::Broker;
+use super::broker::{Broker, BrokerState};
 use super::error::TakeoverError;
 use super::followers::{Key, Logs};
 use super::following::{FollowOutcome, Followed, follow};
@@ -95,6 +95,11 @@ impl Part {
         topic.partitions.get(&self.partition.partition)
     }
 
+    /// True if the request that gives the partition back was sent.
+    const fn is_returned(&self) -> bool {
+        matches!(self.taken, Some((Step::Return(_), _)))
+    }
+
     /// True if the step is due: it is new, or had no effect for a while.
     fn is_due(&mut self, step: &Step) -> bool {
         let is_known = self
@@ -114,6 +119,8 @@ pub(super) struct Lead<'a> {
     pub(super) broker: &'a Broker,
     pub(super) logs: &'a Logs,
     pub(super) permission: Permission<'a>,
+    /// Gets the metadata of all topics, from the first check after the request that gives the partitions back.
+    pub(super) all_topics: Option<&'a OnceLock<Arc<Metadata>>>,
 }
 
 /// Partitions that go through a takeover together.
@@ -182,22 +189,28 @@ impl Group<'_> {
         outcome.unwrap_or(Ok(()))
     }
 
-    async fn reconcile(&mut self, returns: bool) -> Result<Progress, TakeoverError> {
+    async fn metadata(&self) -> Result<Arc<Metadata>, TakeoverError> {
+        // The list of all topics can be large, so no client may wait for it.
+        if let Some(all_topics) = self.lead.and_then(|lead| lead.all_topics)
+            && all_topics.get().is_none()
+            && self.parts.iter().all(Part::is_returned)
+        {
+            let metadata = self.replicas.metadata(Topics::All).await?;
+            return Ok(Arc::clone(all_topics.get_or_init(|| metadata)));
+        }
         let names = self
             .parts
             .iter()
             .map(|part| Arc::clone(&part.partition.topic));
-        let metadata = self
-            .replicas
-            .metadata(Topics::Named(names.collect()))
-            .await?;
+        self.replicas.metadata(Topics::Named(names.collect())).await
+    }
+
+    async fn reconcile(&mut self, returns: bool) -> Result<Progress, TakeoverError> {
+        let metadata = self.metadata().await?;
         if let Some(Lead { broker, .. }) = self.lead
             && !returns
-            && !broker.is_alive()
         {
-            return Err(TakeoverError::Passing(
-                "the controllers do not answer heartbeats".to_owned(),
-            ));
+            broker.check_alive()?;
         }
         let aim = if returns { Aim::Return } else { Aim::Cut };
         let steps = self.steps(&metadata, aim);
@@ -333,7 +346,11 @@ impl Group<'_> {
         if let Some(Lead { broker, .. }) = self.lead
             && (fence || unfence)
         {
-            return broker.fence(fence).await;
+            let state = match fence {
+                true => BrokerState::Fenced,
+                false => BrokerState::Unfenced,
+            };
+            return broker.change(state).await;
         }
         if !unclean.is_empty() {
             return self.replicas.elect(Election::Unclean, &unclean).await;

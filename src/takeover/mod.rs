@@ -14,25 +14,28 @@ mod following;
 mod group;
 mod peer;
 mod replicas;
+mod strays;
 mod uploads;
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use futures::future::{BoxFuture, ready};
 use tokio::sync::{Mutex, watch};
+use tokio::time::{Instant, sleep};
 use tokio_util::task::TaskTracker;
 use tracing::{info, warn};
 
 use self::admission::Admission;
-use self::broker::Registration;
+use self::broker::{Broker, BrokerState, Registration};
 use self::cluster_info::ClusterInfo;
 use self::controllers::Controllers;
 pub use self::error::TakeoverError;
 use self::followers::{Logs, Port};
 use self::group::{Group, Lead, Part};
 use self::replicas::Replicas;
+use self::strays::Strays;
 use crate::config;
 use crate::domain::takeover::Tiering;
 use crate::domain::types::{BrokerId, TopicId, TopicPartition};
@@ -44,6 +47,12 @@ use crate::wire::error_code::ErrorCode;
 
 /// Partitions that are led at the same time. The first one is led alone.
 const TOGETHER: usize = 8;
+
+/// How long UnregisterBroker is retried. A broker waits 30 s for a frozen controller before it forwards a request to the next.
+const UNREGISTER_LIMIT: Duration = Duration::from_secs(60);
+
+/// The pause before a retry of UnregisterBroker.
+const UNREGISTER_PAUSE: Duration = Duration::from_millis(500);
 
 /// The end of one log that is to be removed.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -112,6 +121,14 @@ impl Takeover {
         }
     }
 
+    fn strays(&self) -> Strays<'_> {
+        Strays {
+            us: self.id(),
+            address: &self.config.advertised,
+            replicas: self.replicas(),
+        }
+    }
+
     fn controllers(&self) -> Controllers {
         Controllers {
             addresses: self.config.controllers.clone().into(),
@@ -136,7 +153,7 @@ impl Takeover {
         // Empty requests need the same rights.
         self.replicas().pending(&[]).await?;
         self.replicas().assign(Vec::new()).await?;
-        self.check_id().await
+        self.strays().check_id().await
     }
 
     async fn check_controllers(&self, cluster_info: &ClusterInfo) -> Result<(), TakeoverError> {
@@ -153,34 +170,16 @@ impl Takeover {
         if response.error_code == ErrorCode::CLUSTER_AUTHORIZATION_FAILED {
             return Err(controllers.denied("BrokerHeartbeat"));
         }
-        let active = controllers.active.as_ref();
-        let version = active.and_then(|active| active.version_of::<BrokerHeartbeatRequest>().ok());
         let listener = &cluster_info.listener;
-        if listener.is_shared && version.is_none_or(|version| version < 2) {
+        if listener.is_shared && !cluster_info.cordons {
             return Err(TakeoverError::Refused(format!(
-                "clients and brokers use the same listener {}, and clusters before Kafka 4.3 would create partitions of new topics on \
-                 truemirror: give the brokers a listener of their own (inter.broker.listener.name)",
+                "clients and brokers use the same listener {}, and with a finalized metadata.version below 4.3 the cluster would create \
+                 partitions of new topics on truemirror: give the brokers a listener of their own (inter.broker.listener.name), or \
+                 upgrade to Kafka 4.3 and finalize the upgrade with kafka-features.sh",
                 listener.name
             )));
         }
         Ok(())
-    }
-
-    /// Refuses a broker id that has replicas: they would belong to us.
-    async fn check_id(&self) -> Result<(), TakeoverError> {
-        let metadata = self.replicas().metadata(Topics::All).await?;
-        let us = self.id();
-        let has_us = metadata.topics.iter().find(|(_, topic)| {
-            let mut partitions = topic.partitions.values();
-            partitions.any(|partition| partition.replicas.contains(&us))
-        });
-        match has_us {
-            None => Ok(()),
-            Some((topic, _)) => Err(TakeoverError::Passing(format!(
-                "topic {topic} has a replica on broker {us} (destination.takeover.broker_id): another truemirror process works on it, or \
-                 the id belongs to a broker; then choose an id that no broker has"
-            ))),
-        }
     }
 
     /// Gives all partitions of these topics back to their real brokers, if a process has left one behind.
@@ -260,7 +259,7 @@ impl Takeover {
         let _turn = self.turn.lock().await;
         let cluster_info = cluster_info::describe(&self.cluster, self.timeout).await?;
         self.check_controllers(&cluster_info).await?;
-        self.check_id().await?;
+        self.strays().check_id().await?;
         let partitions: Vec<_> = cuts.iter().map(|cut| cut.partition.clone()).collect();
         if let Some(pending) = self.replicas().pending(&partitions).await? {
             return Err(TakeoverError::Passing(format!(
@@ -285,58 +284,57 @@ impl Takeover {
             "registered as a broker"
         );
         let (first, rest) = cuts.split_at(cuts.len().min(1));
-        let lead = Lead {
-            broker: &broker,
-            logs: &logs,
-            permission,
-        };
+        let all_topics = OnceLock::new();
+        let mut groups = first.chunks(1).chain(rest.chunks(TOGETHER)).peekable();
         let mut outcome = Ok(());
-        for together in first.chunks(1).chain(rest.chunks(TOGETHER)) {
+        while let Some(together) = groups.next() {
+            let is_last = groups.peek().is_none();
+            let lead = Lead {
+                broker: &broker,
+                logs: &logs,
+                permission,
+                all_topics: is_last.then_some(&all_topics),
+            };
             outcome = self.cut_together(together, &tierings, lead).await;
+            if outcome.is_ok() && !is_last {
+                outcome = broker.change(BrokerState::Assignable).await;
+            }
             if outcome.is_err() {
                 break;
             }
         }
-        if !broker.cordons
-            && let Err(error) = self.evict().await
-        {
-            warn!(%error, "truemirror does not know whether brokers have placed partitions on it");
+        let outcome = outcome.and(broker.change(BrokerState::Fenced).await);
+        // That list is from the time of our last cordon, so it has all partitions that the controller has placed on us.
+        let is_clean = broker.cordons
+            && all_topics.get().is_some_and(|metadata| {
+                let held = strays::held(self.id(), metadata);
+                held.iter()
+                    .all(|(partition, _)| partitions.contains(partition))
+            });
+        if !is_clean && let Err(error) = Box::pin(self.strays().evict(&broker, &partitions)).await {
+            warn!(
+                broker = self.id().0, %error,
+                "new partitions may have a replica on truemirror: look for this broker id with kafka-topics.sh --describe"
+            );
         }
-        let left = self.replicas().unregister(self.id()).await;
-        if let Err(error) = left {
+        if let Err(error) = self.unregister(&broker).await {
             warn!(broker = self.id().0, %error, "truemirror stays registered as a fenced broker");
         }
         outcome.map_err(|error| admission.last_error().unwrap_or(error))
     }
 
-    /// Moves partitions away that the controllers have placed on us while we were not fenced: those of topics that somebody created then.
-    async fn evict(&self) -> Result<(), TakeoverError> {
-        let metadata = self.replicas().metadata(Topics::All).await?;
-        let us = self.id();
-        let mut moves = Vec::new();
-        for (topic, found) in &metadata.topics {
-            for (partition, found) in &found.partitions {
-                if !found.replicas.contains(&us) {
-                    continue;
+    /// Removes our registration, also across a change of the active controller. No later step would, and it can get new replicas.
+    async fn unregister(&self, broker: &Broker) -> Result<(), TakeoverError> {
+        let begun = Instant::now();
+        while broker.is_registered() {
+            match self.replicas().unregister(self.id()).await {
+                Err(TakeoverError::Passing(_)) if begun.elapsed() < UNREGISTER_LIMIT => {
+                    sleep(UNREGISTER_PAUSE).await;
                 }
-                let mut replicas = found.replicas.clone();
-                replicas.retain(|id| *id != us);
-                let mut others = metadata.brokers.keys().copied();
-                replicas.extend(others.find(|id| *id != us && !found.replicas.contains(id)));
-                warn!(%topic, partition, ?replicas, "new partition was placed on truemirror: it is moved to real brokers");
-                let partition = TopicPartition::of(topic, *partition);
-                moves.push((partition, Some(replicas)));
+                outcome => return outcome,
             }
         }
-        if moves.is_empty() {
-            return Ok(());
-        }
-        match self.replicas().assign(moves).await?.first() {
-            None => Ok(()),
-            Some((partition, refusal)) => Err(TakeoverError::Passing(format!(
-                "the destination refuses to move {partition}: {refusal}"
-            ))),
-        }
+        Ok(())
     }
 
     async fn cut_together(
@@ -351,9 +349,7 @@ impl Takeover {
             parts.push(self.part(cut, tiering.unwrap_or(Tiering::Off)).await?);
         }
         (lead.permission)().await?;
-        let outcome = self.group(parts, Some(lead)).run().await;
-        let fenced = lead.broker.fence(true).await;
-        outcome.and(fenced)
+        self.group(parts, Some(lead)).run().await
     }
 
     /// Checks the log once more. Nobody may have written to it since it was compared.

@@ -3,7 +3,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use kafka_protocol::messages::DescribeClusterRequest;
+
 use super::error::TakeoverError;
+use crate::domain::address::Address;
+use crate::domain::takeover::RealBroker;
 use crate::domain::types::{BrokerId, TopicPartition, by_topic};
 use crate::kafka::admin::Refusal;
 use crate::kafka::cluster::{Cluster, Lane, Metadata, Topics};
@@ -167,9 +171,31 @@ impl Replicas<'_> {
         Ok(found)
     }
 
-    /// Removes a broker from the cluster.
+    /// The registered brokers, also fenced brokers, without truemirror at the address `ours`.
+    pub(super) async fn real_brokers(
+        &self,
+        ours: &Address,
+    ) -> Result<Vec<RealBroker>, TakeoverError> {
+        let request = DescribeClusterRequest::default().with_include_fenced_brokers(true);
+        let response = self.call(&request).await?;
+        self.check::<DescribeClusterRequest>(ErrorCode(response.error_code), None)?;
+        let real = response.brokers.into_iter().filter(|broker| {
+            broker.host.as_str() != &*ours.host || broker.port != i32::from(ours.port)
+        });
+        let real = real.map(|broker| RealBroker {
+            id: BrokerId(broker.broker_id.0),
+            rack: broker.rack.as_deref().map(Arc::from),
+            is_fenced: broker.is_fenced,
+        });
+        Ok(real.collect())
+    }
+
+    /// Removes a broker from the cluster, if it is still there.
     pub(super) async fn unregister(&self, broker_id: BrokerId) -> Result<(), TakeoverError> {
         let response = self.call(&UnregisterBrokerRequest { broker_id }).await?;
-        self.check::<UnregisterBrokerRequest>(response.error_code, response.error_message)
+        match response.error_code {
+            ErrorCode::BROKER_ID_NOT_REGISTERED => Ok(()),
+            code => self.check::<UnregisterBrokerRequest>(code, response.error_message),
+        }
     }
 }

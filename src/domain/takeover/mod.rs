@@ -13,6 +13,7 @@
 //! cluster shows now. A process that continues after a crash needs no memory.
 
 mod cut_log;
+mod placement;
 mod steps;
 mod uploads;
 
@@ -20,6 +21,7 @@ mod uploads;
 mod model;
 
 pub use self::cut_log::{CutLog, FollowerRequest, FollowerResponse};
+pub(crate) use self::placement::{RealBroker, is_stray, largest_rack, obeys_cordon, without_us};
 pub use self::steps::{AbortReason, Aim, Shown, Step, next};
 pub(crate) use self::uploads::{Tiering, Uncuttable, Uploads};
 

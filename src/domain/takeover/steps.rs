@@ -25,7 +25,8 @@ pub enum Aim {
 /// The next step.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Step {
-    /// Make these brokers the replicas. truemirror is the first, and is fenced: no broker places a new partition on a fenced one.
+    /// Make these brokers the replicas. truemirror is the first, and is fenced: Kafka adds no cordoned broker, and an unfenced one
+    /// would lead new partitions.
     Assign(Vec<BrokerId>),
     /// Be unfenced, and cordoned with the same heartbeat where the cluster can.
     Unfence,

@@ -24,7 +24,9 @@ use self::groups::Group;
 pub(super) use self::topics::{Configs, Topic};
 use crate::host::random::random;
 use crate::host::simulated::Listener;
-use crate::wire::api::api_versions::{ApiVersion, ApiVersionsRequest, ApiVersionsResponse};
+use crate::wire::api::api_versions::{
+    ApiVersion, ApiVersionsRequest, ApiVersionsResponse, FinalizedFeatureKey,
+};
 use crate::wire::api::{
     broker_lifecycle, delete_records, fetch, groups as membership, leader_epoch, list_offsets,
     produce, producers, replicas, txn_markers,
@@ -35,6 +37,9 @@ use crate::wire::schema::Request;
 
 /// The id of the only broker.
 const BROKER: i32 = 1;
+
+/// The level of `metadata.version` 4.4-IV2.
+const METADATA_VERSION: i16 = 33;
 
 /// How a request has destroyed records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -209,6 +214,11 @@ macro_rules! requests {
                         $(ApiVersion::of::<$change>(),)*
                         $(ApiVersion::of::<$wait>(),)*
                     ],
+                    finalized_features: vec![FinalizedFeatureKey {
+                        name: "metadata.version".into(),
+                        max_version_level: METADATA_VERSION,
+                        min_version_level: METADATA_VERSION,
+                    }],
                     ..ApiVersionsResponse::default()
                 }
             }

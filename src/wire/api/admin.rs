@@ -74,7 +74,7 @@ calls! {
     // From the first version that lists groups.
     "ListConfigResources" key 74, versions 1..=1, flexible from 0:
     ListConfigResourcesRequest => ListConfigResourcesResponse;
-    "DescribeCluster" key 60, versions 0..=1, flexible from 0:
+    "DescribeCluster" key 60, versions 0..=2, flexible from 0:
     DescribeClusterRequest => DescribeClusterResponse;
     // From the first version with permissions. Later versions have an error for a group that was never used.
     "DescribeGroups" key 15, versions 3..=5, flexible from 5:

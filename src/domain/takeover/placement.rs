@@ -1,0 +1,147 @@
+//! Keeps new partitions of other topics away from truemirror while it is a broker, and chooses real brokers for the partitions that it gets
+//! all the same. Must not talk to brokers.
+//!
+//! The controller (`StripedReplicaPlacer`) takes one broker of each rack in turn, and the fenced brokers of a rack after its unfenced
+//! brokers. The first replica is never fenced. Only a cordon keeps a broker out, but a cordoned broker cannot be added to a partition.
+
+use std::cmp::Reverse;
+use std::sync::Arc;
+
+use crate::domain::types::BrokerId;
+
+/// The level of `metadata.version` 4.3-IV0.
+const CORDONS_FROM: i16 = 30;
+
+/// A registered broker other than truemirror.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct RealBroker {
+    pub(crate) id: BrokerId,
+    pub(crate) rack: Option<Arc<str>>,
+    pub(crate) is_fenced: bool,
+}
+
+/// True if the controllers obey a cordon at this finalized `metadata.version`. Below it they accept the cordon and ignore it.
+pub(crate) fn obeys_cordon(metadata_version: Option<i16>) -> bool {
+    metadata_version.is_some_and(|level| level >= CORDONS_FROM)
+}
+
+/// The rack for truemirror, from the racks of the unfenced brokers. In the largest rack a fenced broker has its turn after all of them.
+pub(crate) fn largest_rack(racks: &[Option<Arc<str>>]) -> Option<Arc<str>> {
+    let size = |rack: &Option<Arc<str>>| racks.iter().filter(|other| *other == rack).count();
+    racks.iter().min_by_key(|rack| Reverse(size(rack)))?.clone()
+}
+
+/// True if the controller can have placed this partition on truemirror. A takeover puts truemirror first, and the controller does that
+/// only with a broker that was unfenced without a cordon: `was_open`.
+pub(crate) fn is_stray(us: BrokerId, replicas: &[BrokerId], was_open: bool) -> bool {
+    replicas.contains(&us) && (was_open || replicas.first() != Some(&us))
+}
+
+/// The replicas of a stray partition with a real broker in place of truemirror, if one is free. An unfenced broker is best, then one in a
+/// rack with few replicas. `turn` spreads partitions over equal brokers.
+pub(crate) fn without_us(
+    us: BrokerId,
+    replicas: &[BrokerId],
+    brokers: &[RealBroker],
+    turn: usize,
+) -> Vec<BrokerId> {
+    let mut kept = replicas.to_vec();
+    kept.retain(|id| *id != us);
+    let (used, mut free): (Vec<&RealBroker>, Vec<&RealBroker>) = brokers
+        .iter()
+        .filter(|broker| broker.id != us)
+        .partition(|broker| kept.contains(&broker.id));
+    let cost = |broker: &RealBroker| {
+        let in_rack = used.iter().filter(|other| other.rack == broker.rack);
+        (broker.is_fenced, in_rack.count())
+    };
+    let least = free.iter().copied().map(cost).min();
+    free.retain(|broker| Some(cost(broker)) == least);
+    let chosen = turn.checked_rem(free.len()).and_then(|at| free.get(at));
+    kept.extend(chosen.map(|broker| broker.id));
+    kept
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const US: BrokerId = BrokerId(9);
+
+    fn ids(ids: &[i32]) -> Vec<BrokerId> {
+        ids.iter().copied().map(BrokerId).collect()
+    }
+
+    /// One letter is one rack, and `-` is none.
+    fn rack(letter: char) -> Option<Arc<str>> {
+        (letter != '-').then(|| letter.to_string().into())
+    }
+
+    #[test]
+    fn a_cordon_counts_from_metadata_version_4_3() {
+        for (level, wanted) in [
+            (None, false),
+            (Some(25), false),
+            (Some(29), false),
+            (Some(30), true),
+            (Some(33), true),
+        ] {
+            assert_eq!(obeys_cordon(level), wanted, "{level:?}");
+        }
+    }
+
+    #[test]
+    fn truemirror_joins_the_largest_rack() {
+        for (racks, wanted) in [
+            ("", '-'),
+            ("---", '-'),
+            ("abc", 'a'),
+            ("abb", 'b'),
+            ("abcbcc", 'c'),
+            ("a--", '-'),
+            ("-aa", 'a'),
+        ] {
+            let all: Vec<_> = racks.chars().map(rack).collect();
+            assert_eq!(largest_rack(&all), rack(wanted), "{racks}");
+        }
+    }
+
+    #[test]
+    fn a_first_replica_is_a_stray_only_without_a_cordon() {
+        for (replicas, was_open, wanted) in [
+            (ids(&[1, 2]), true, false),
+            (ids(&[1, 9]), false, true),
+            (ids(&[1, 9]), true, true),
+            (ids(&[9, 1]), false, false),
+            (ids(&[9, 1]), true, true),
+            (ids(&[9]), true, true),
+        ] {
+            let found = is_stray(US, &replicas, was_open);
+            assert_eq!(found, wanted, "{replicas:?} {was_open}");
+        }
+    }
+
+    #[test]
+    fn a_real_broker_takes_the_place_of_truemirror() {
+        // (racks of brokers 1, 2 and so on; the fenced broker; replicas; turn; new replicas)
+        for (racks, fenced, replicas, turn, wanted) in [
+            ("---", 0, ids(&[1, 9, 2]), 0, ids(&[1, 2, 3])),
+            ("---", 0, ids(&[9]), 0, ids(&[1])),
+            ("---", 0, ids(&[9]), 4, ids(&[2])),
+            ("aabb", 0, ids(&[1, 9]), 0, ids(&[1, 3])),
+            ("aabb", 0, ids(&[9, 1]), 1, ids(&[1, 4])),
+            ("aab", 3, ids(&[1, 9]), 0, ids(&[1, 2])),
+            // The replication factor stays, although the move must wait for the broker.
+            ("---", 3, ids(&[1, 2, 9]), 0, ids(&[1, 2, 3])),
+            ("--", 0, ids(&[2, 1, 9]), 0, ids(&[2, 1])),
+        ] {
+            let brokers = (1..).zip(racks.chars()).map(|(id, letter)| RealBroker {
+                id: BrokerId(id),
+                rack: rack(letter),
+                is_fenced: id == fenced,
+            });
+            let found = without_us(US, &replicas, &brokers.collect::<Vec<_>>(), turn);
+            assert_eq!(found, wanted, "{racks} {replicas:?}");
+        }
+    }
+}

@@ -1,0 +1,154 @@
+//! Finds the partitions that the controller has placed on truemirror, and moves them to real brokers. Must not choose the brokers:
+//! `domain::takeover` does.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep};
+use tracing::warn;
+
+use super::broker::Broker;
+use super::error::TakeoverError;
+use super::replicas::{Election, Replicas};
+use crate::domain::address::Address;
+use crate::domain::takeover::{is_stray, without_us};
+use crate::domain::types::{BrokerId, TopicPartition};
+use crate::kafka::cluster::{Metadata, Topics};
+
+/// The pause between two searches. Each lists all topics.
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+
+/// Without a cordon we got partitions until a moment ago. A broker shows them a little later than the controller.
+const METADATA_LAG: Duration = Duration::from_secs(1);
+
+/// The longest wait for the end of the moves. The partitions are new, so they have few records.
+const MOVE_LIMIT: Duration = Duration::from_secs(30);
+
+/// The partitions that have a replica on broker `us`, with all of their replicas.
+pub(super) fn held(us: BrokerId, metadata: &Metadata) -> Vec<(TopicPartition, &[BrokerId])> {
+    let mut held = Vec::new();
+    for (topic, found) in &metadata.topics {
+        for (index, found) in &found.partitions {
+            if found.replicas.contains(&us) {
+                held.push((TopicPartition::of(topic, *index), found.replicas.as_slice()));
+            }
+        }
+    }
+    held
+}
+
+/// The new replicas of a stray partition. They stay the same while the move is in progress.
+struct Move {
+    replicas: Vec<BrokerId>,
+    /// truemirror was the only replica. So the partition has never had a record, and an unclean election loses none.
+    is_empty: bool,
+}
+
+/// The replicas on the broker id of truemirror.
+#[derive(Debug)]
+pub(super) struct Strays<'a> {
+    pub(super) us: BrokerId,
+    /// The address that truemirror registers.
+    pub(super) address: &'a Address,
+    pub(super) replicas: Replicas<'a>,
+}
+
+impl Strays<'_> {
+    /// Refuses a broker id that has replicas: they would belong to us. Accepts the replicas that the fenced registration of a dead
+    /// process has got, because [`Strays::evict`] moves them.
+    pub(super) async fn check_id(&self) -> Result<(), TakeoverError> {
+        let us = self.us;
+        let metadata = self.replicas.metadata(Topics::All).await?;
+        let (mut strays, mut blocking) = (Vec::new(), None);
+        for (partition, replicas) in held(us, &metadata) {
+            match is_stray(us, replicas, false) {
+                true => strays.push(partition),
+                false => blocking = blocking.or(Some(partition)),
+            }
+        }
+        if blocking.is_none() && !strays.is_empty() {
+            let brokers = self.replicas.real_brokers(self.address).await?;
+            blocking = match brokers.iter().any(|broker| broker.id == us) {
+                true => strays.pop(),
+                false => self.replicas.pending(&strays).await?,
+            };
+        }
+        match blocking {
+            None => Ok(()),
+            Some(TopicPartition { topic, .. }) => Err(TakeoverError::Passing(format!(
+                "topic {topic} has a replica on broker {us} (destination.takeover.broker_id): another truemirror process works on it, or \
+                 the id belongs to a broker; then choose an id that no broker has. Otherwise move the replica with \
+                 kafka-reassign-partitions.sh"
+            ))),
+        }
+    }
+
+    /// Moves all stray partitions to real brokers, and waits until they are there. Leaves the partitions of the takeover, `own`, alone.
+    pub(super) async fn evict(
+        &self,
+        broker: &Broker,
+        own: &[TopicPartition],
+    ) -> Result<(), TakeoverError> {
+        let begun = Instant::now();
+        let mut moves = BTreeMap::new();
+        loop {
+            let is_current = broker.cordons || begun.elapsed() >= METADATA_LAG;
+            match self.move_strays(broker, own, &mut moves).await {
+                Ok(()) if is_current => return Ok(()),
+                Ok(()) => {}
+                Err(TakeoverError::Passing(_))
+                    if broker.is_registered() && begun.elapsed() < MOVE_LIMIT => {}
+                Err(error) => return Err(error),
+            }
+            sleep(POLL_INTERVAL).await;
+        }
+    }
+
+    /// Succeeds if there is no stray partition. Otherwise takes the next step of each move.
+    async fn move_strays(
+        &self,
+        broker: &Broker,
+        own: &[TopicPartition],
+        moves: &mut BTreeMap<TopicPartition, Move>,
+    ) -> Result<(), TakeoverError> {
+        let us = self.us;
+        // Only our session keeps other processes from this broker id, and their partitions must stay.
+        broker.check_alive()?;
+        let metadata = self.replicas.metadata(Topics::All).await?;
+        let mut strays = held(us, &metadata);
+        strays.retain(|(partition, replicas)| {
+            !own.contains(partition) && is_stray(us, replicas, !broker.cordons)
+        });
+        let Some(first) = strays.first().map(|(partition, _)| partition.clone()) else {
+            return Ok(());
+        };
+        let brokers = self.replicas.real_brokers(self.address).await?;
+        let (mut assigned, mut empty) = (Vec::new(), Vec::new());
+        for (turn, (partition, old)) in strays.into_iter().enumerate() {
+            let planned = moves.entry(partition.clone()).or_insert_with(|| {
+                let replicas = without_us(us, old, &brokers, turn);
+                warn!(
+                    topic = %partition.topic, partition = partition.partition, ?replicas,
+                    "new partition was placed on truemirror: it is moved to real brokers"
+                );
+                let is_empty = old.len() == 1;
+                Move { replicas, is_empty }
+            });
+            if planned.is_empty {
+                empty.push(partition.clone());
+            }
+            // Kafka does not end a move with the election, but with the next request for it.
+            assigned.push((partition, Some(planned.replicas.clone())));
+        }
+        let refusals = self.replicas.assign(assigned).await?;
+        if !empty.is_empty() {
+            self.replicas.elect(Election::Unclean, &empty).await?;
+        }
+        Err(TakeoverError::Passing(match refusals.first() {
+            Some((partition, refusal)) => {
+                format!("the destination refuses to move {partition}: {refusal}")
+            }
+            None => format!("the move of {first} away from broker {us} has not ended"),
+        }))
+    }
+}
