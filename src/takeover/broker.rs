@@ -144,10 +144,10 @@ impl Registration<'_> {
         let response = controllers
             .call(&request, |response| response.error_code)
             .await?;
-        response
-            .error_code
-            .ok()
-            .map_err(|code| refused(&controllers, self.id, code))?;
+        response.error_code.ok().map_err(|code| match code {
+            ErrorCode::CLUSTER_AUTHORIZATION_FAILED => controllers.denied("BrokerRegistration"),
+            code => refused(self.id, code),
+        })?;
         // A later response renews no lease. A frozen controller must not keep us from its successor until our session ends.
         controllers.timeout = controllers.timeout.min(LEASE);
         let heartbeats = statuses.subscribe();
@@ -175,13 +175,12 @@ impl Registration<'_> {
     }
 }
 
-fn refused(controllers: &Controllers, id: BrokerId, code: ErrorCode) -> TakeoverError {
+fn refused(id: BrokerId, code: ErrorCode) -> TakeoverError {
     match code {
         ErrorCode::DUPLICATE_BROKER_REGISTRATION => TakeoverError::Passing(format!(
             "broker {id} (destination.takeover.broker_id) is registered: another truemirror process works as this broker, or has \
              ended a moment ago"
         )),
-        ErrorCode::CLUSTER_AUTHORIZATION_FAILED => controllers.denied("BrokerRegistration"),
         ErrorCode::REQUEST_TIMED_OUT => TakeoverError::Passing(format!(
             "the controllers have not registered broker {id}: {code}"
         )),

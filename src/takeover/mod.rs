@@ -285,10 +285,10 @@ impl Takeover {
         );
         let (first, rest) = cuts.split_at(cuts.len().min(1));
         let all_topics = OnceLock::new();
-        let mut groups = first.chunks(1).chain(rest.chunks(TOGETHER)).peekable();
+        let groups: Vec<&[Cut]> = first.chunks(1).chain(rest.chunks(TOGETHER)).collect();
         let mut outcome = Ok(());
-        while let Some(together) = groups.next() {
-            let is_last = groups.peek().is_none();
+        for (number, together) in (1..).zip(&groups) {
+            let is_last = number == groups.len();
             let lead = Lead {
                 broker: &broker,
                 logs: &logs,

@@ -157,14 +157,7 @@ async fn only_a_topic_that_is_not_stopped_fails_when_its_source_lacks_it() {
         listed(&mut reconciler, &[], &[]);
         listed(&mut reconciler, &[], &[]);
         let gate = &reconciler.topics.get("t").unwrap().entry().gate;
-        assert_eq!(
-            matches!(
-                gate,
-                crate::domain::topics::desired::TopicGate::Failed { .. }
-            ),
-            fails,
-            "{gate:?}"
-        );
+        assert_eq!(matches!(gate, TopicGate::Failed { .. }), fails, "{gate:?}");
     }
 }
 
