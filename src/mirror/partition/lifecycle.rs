@@ -191,13 +191,10 @@ impl Partition {
 
     /// Warns if a stop at `end` leaves records at the source.
     fn warn_of_missing(&mut self, end: i64, cx: &Context) {
-        let end = self
-            .lifecycle
-            .differs_from()
-            .map_or(end, |offset| offset.min(end));
+        let copy = (end, self.lifecycle.differs_from());
         let last_known = self.logs.source_ends.map(|ends| ends.high_watermark);
         if let Some(left) = &mut self.left_behind {
-            left.warn(&cx.name, &self.name, end, last_known);
+            left.warn(&cx.name, &self.name, copy, last_known);
         }
     }
 

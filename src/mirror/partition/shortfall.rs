@@ -37,17 +37,16 @@ impl LeftBehind {
         &mut self,
         mirror: &str,
         name: &TopicPartition,
-        end: i64,
+        (end, differs_from): (i64, Option<i64>),
         last_known: Option<i64>,
     ) {
+        let end = differs_from.map_or(end, |offset| offset.min(end));
         if self.warned_end.is_some_and(|warned| warned <= end) {
             return;
         }
         self.warned_end = Some(end);
-        let missing = match self.source_end {
-            Some(source_end) if source_end <= end => return,
-            Some(source_end) => source_end.saturating_sub(end).to_string(),
-            None => UNKNOWN.to_owned(),
+        let Some(missing) = missing_offsets(self.source_end, end, differs_from.is_some()) else {
+            return;
         };
         let (message, reason) = match &self.cause {
             Shortfall::SourceGone => (
@@ -68,5 +67,32 @@ impl LeftBehind {
             %mirror, topic = %name.topic, partition = name.partition, mirrored_end_offset = end, missing_offsets = %missing,
             source_high_watermark = self.source_end.or(last_known), reason, "{message}"
         );
+    }
+}
+
+/// The count for the WARN; `None` if the copy lacks nothing. A destination that is ahead is not compared, so it can differ earlier.
+fn missing_offsets(source_end: Option<i64>, end: i64, differs: bool) -> Option<String> {
+    match source_end {
+        Some(source_end) if source_end > end => Some(source_end.saturating_sub(end).to_string()),
+        Some(source_end) if !differs || source_end == 0 => None,
+        _ => Some(UNKNOWN.to_owned()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn equal_ends_prove_nothing_if_the_logs_differ() {
+        for (source_end, end, differs, wanted) in [
+            (Some(9), 4, false, Some("5")),
+            (Some(4), 4, false, None),
+            (Some(4), 4, true, Some(UNKNOWN)),
+            (Some(0), 0, true, None),
+            (None, 4, false, Some(UNKNOWN)),
+        ] {
+            assert_eq!(missing_offsets(source_end, end, differs).as_deref(), wanted);
+        }
     }
 }
