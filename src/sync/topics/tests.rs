@@ -62,34 +62,35 @@ fn reconciler_of_all(states: Handle) -> (TopicReconciler, watch::Receiver<Arc<To
 
 /// A round in which the source has the first topics and the destination the others, each with one partition.
 fn listed(reconciler: &mut TopicReconciler, at_source: &[&str], at_destination: &[&str]) {
-    let cluster = |id: &str, topics: &[&str]| {
-        let topic = |name: &&str| {
-            let partition = PartitionMetadata {
-                leader: Some(BrokerId(1)),
-                leader_epoch: LeaderEpoch(0),
-                replicas: vec![BrokerId(1)],
-                isr: Vec::new(),
-                error: ErrorCode::NONE,
-            };
-            let topic = TopicMetadata {
-                topic_id: TopicId([1; 16]),
-                is_internal: false,
-                error: ErrorCode::NONE,
-                partitions: [(0, partition)].into(),
-            };
-            (Arc::from(*name), topic)
-        };
-        Ok(Arc::new(Metadata {
-            cluster_id: Some(id.into()),
-            topics: topics.iter().map(topic).collect(),
-            ..Metadata::default()
-        }))
-    };
     let listed = Event::Listed(
         cluster("source", at_source),
         cluster("destination", at_destination),
     );
     reconciler.handle(listed).unwrap();
+}
+
+fn cluster(id: &str, topics: &[&str]) -> Listing {
+    let topic = |name: &&str| {
+        let partition = PartitionMetadata {
+            leader: Some(BrokerId(1)),
+            leader_epoch: LeaderEpoch(0),
+            replicas: vec![BrokerId(1)],
+            isr: Vec::new(),
+            error: ErrorCode::NONE,
+        };
+        let topic = TopicMetadata {
+            topic_id: TopicId([1; 16]),
+            is_internal: false,
+            error: ErrorCode::NONE,
+            partitions: [(0, partition)].into(),
+        };
+        (Arc::from(*name), topic)
+    };
+    Ok(Arc::new(Metadata {
+        cluster_id: Some(id.into()),
+        topics: topics.iter().map(topic).collect(),
+        ..Metadata::default()
+    }))
 }
 
 fn mirror(value: Option<MirrorValue>) -> StateRecord {
@@ -159,6 +160,17 @@ async fn only_a_topic_that_is_not_stopped_fails_when_its_source_lacks_it() {
         let gate = &reconciler.topics.get("t").unwrap().entry().gate;
         assert_eq!(matches!(gate, TopicGate::Failed { .. }), fails, "{gate:?}");
     }
+}
+
+#[tokio::test]
+async fn without_its_source_a_mirror_takes_only_the_topics_that_it_has_begun() {
+    let (mut reconciler, _shown) = reconciler_of_all(Handle::of_reader(vec![begun()]));
+    listed(&mut reconciler, &["t", "new"], &[]);
+    let silent = Err(ListingError::Silent);
+    let listed = Event::Listed(silent, cluster("destination", &["t", "new"]));
+    reconciler.handle(listed).unwrap();
+    let is_ready = |name| reconciler.topics.get(name).unwrap().is_ready();
+    assert!(is_ready("t") && !is_ready("new"));
 }
 
 #[tokio::test(start_paused = true)]

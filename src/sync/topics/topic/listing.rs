@@ -298,7 +298,10 @@ impl Topic {
         };
         if self.ready {
             self.follow_widened(context, source.is_some(), there);
-        } else if source.is_none_or(|source| self.needs_no_source(context, source)) {
+        } else if source.map_or_else(
+            || self.is_begun(context),
+            |source| self.needs_no_source(context, source),
+        ) {
             self.prepared(ready(there, count(there)), effects);
         }
     }
@@ -316,6 +319,11 @@ impl Topic {
         {
             self.entry.partitions = count(there);
         }
+    }
+
+    /// False for a topic that this process has only listed. A topic of its name at the destination then belongs to the clients there.
+    fn is_begun(&self, context: &Context) -> bool {
+        context.record(&self.name).is_some() || context.partition(&self.name, 0).is_some()
     }
 
     /// Either the source has deleted or replaced its topic, and the topic will fail. Or the topic is stopped, and only has to be restored.
