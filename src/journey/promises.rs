@@ -137,7 +137,7 @@ impl Pair<'_> {
     pub(super) fn has_equal_offsets(&self) -> Result<(), String> {
         let (mut source, mut copy) = (self.source.state(), self.copy.state());
         for group in GROUPS {
-            for (partition, commit) in &source.group(group).offsets {
+            for (partition, commit) in &source.group(group).offsets.clone() {
                 let found = copy.partition(&partition.topic, partition.partition);
                 let start = found.map_or(0, |found| found.log.start());
                 let arrived = copy
@@ -145,7 +145,20 @@ impl Pair<'_> {
                     .offsets
                     .get(partition)
                     .map(|one| one.offset);
-                if arrived.map(|offset| offset.max(start)) != Some(commit.offset.max(start)) {
+                if arrived.map(|offset| offset.max(start)) == Some(commit.offset.max(start)) {
+                    continue;
+                }
+                // Two unrelated logs count as equal if the source's cleaner has removed all their common offsets. A first copy lowers no
+                // commit of another client, and the group passes no record of the source.
+                let configs = &self.applications.topics()[&partition.topic].configs;
+                let found = source.partition(&partition.topic, partition.partition);
+                let first = found
+                    .ok()
+                    .and_then(|found| Some(found.log.committed().first()?.offset));
+                let is_ahead_in_hole = configs["cleanup.policy"].contains("compact")
+                    && arrived > Some(commit.offset)
+                    && arrived <= first;
+                if !is_ahead_in_hole {
                     return Err(format!(
                         "an offset does not arrive: {group} has {} in {partition}, and {arrived:?} at the copy",
                         commit.offset
