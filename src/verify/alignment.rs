@@ -529,7 +529,11 @@ impl Request {
     /// Compares all records. Batches of other producers can be adopted if they have the source's records.
     async fn compare_all(&self, from: i64, compacted: bool) -> Result<Compared, AlignError> {
         let end = self.destination_log_end_offset;
-        let from = proof_start(self.reader(&self.destination, from), self.shared.below).await?;
+        // The destination has lost copied records. Its cleaner can have removed older records of their keys before.
+        let from = match compacted && end < self.shared.below {
+            true => from,
+            false => proof_start(self.reader(&self.destination, from), self.shared.below).await?,
+        };
         let mut source = self.reader(&self.source, from).sparing();
         let mut destination = self.reader(&self.destination, from);
         let mut ownership = self.ownership();
