@@ -1,5 +1,5 @@
-//! The settings of one Kafka client in a properties file: selects them, hands out each once, and keeps those that nobody took. Must
-//! not know what a setting means, nor show text that may be a secret.
+//! The settings of one Kafka client in a properties file: selects the settings, returns each setting once, and lists the unread
+//! settings. Must not know the meaning of a setting, nor show text that may be a secret.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;

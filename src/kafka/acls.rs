@@ -15,7 +15,7 @@ use super::admin::{
 };
 use super::connection::Connection;
 use crate::domain::access::acls::{AclRule, Operation, PatternType, Permission, ResourceType};
-use crate::domain::topics::read_only::denied_of_cluster;
+use crate::domain::topics::read_only::{denied_of_cluster, probe, probe_group};
 use crate::wire::api::admin::text;
 use crate::wire::error_code::ErrorCode;
 
@@ -69,6 +69,12 @@ pub async fn describe_acls_like(
         .with_operation(rule.operation.number())
         .with_permission_type(rule.permission.number());
     describe(connection, &like, timeout).await
+}
+
+/// True if the cluster says that it has no authorizer.
+pub(crate) async fn has_no_authorizer(connection: &Connection, timeout: Duration) -> bool {
+    let found = describe_acls_like(connection, &probe(&probe_group(0)), false, timeout).await;
+    found.is_err_and(|error| error.code() == Some(ErrorCode::SECURITY_DISABLED))
 }
 
 async fn describe(

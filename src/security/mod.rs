@@ -15,6 +15,7 @@ mod watched;
 pub use self::certificate::CertificateFacts;
 pub use self::connection_limit::{ConnectionLimit, ConnectionLimitError, ConnectionPermit};
 pub use self::secret::{Secret, SecretError, read_secret};
+pub(crate) use self::store::{Store, store_kind};
 pub use self::tls::{CertificateCallback, TlsClient, TlsError, TlsServer};
 pub use self::users::{Role, Roles, User, Users, UsersError};
 pub use self::watched::{FileError, Watched};

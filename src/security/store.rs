@@ -21,17 +21,31 @@ const UNSUPPORTED: &str = "has a format or a cipher that truemirror does not sup
 /// A certificate with its issuers, and its key.
 pub(super) type Chain = (Vec<CertificateDer<'static>>, PrivateKeyDer<'static>);
 
-/// True if the bytes begin like a store. The name of a file says little: keytool writes PKCS12 into `truststore.jks`.
+/// A kind of Java's stores.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Store {
+    Jks,
+    Pkcs12,
+}
+
+/// True if the bytes begin like a store, also like an unsupported store.
 pub(super) fn is_store(bytes: &[u8]) -> bool {
+    store_kind(bytes).is_some() || bytes.starts_with(JCEKS_MAGIC)
+}
+
+/// The kind of store that begins with these bytes; nine are enough. The name of a file says little: keytool writes PKCS12 into
+/// `truststore.jks`.
+pub(crate) fn store_kind(bytes: &[u8]) -> Option<Store> {
+    if bytes.starts_with(jks::MAGIC) {
+        return Some(Store::Jks);
+    }
     // PKCS12 is a sequence that begins with the version 3.
     let content = match bytes {
         [0x30, length @ 0x80..=0x84, rest @ ..] => rest.get(usize::from(*length & 7)..),
         [0x30, _, rest @ ..] => Some(rest),
         _ => None,
     };
-    content.is_some_and(|content| content.starts_with(&[2, 1, 3]))
-        || bytes.starts_with(jks::MAGIC)
-        || bytes.starts_with(JCEKS_MAGIC)
+    content?.starts_with(&[2, 1, 3]).then_some(Store::Pkcs12)
 }
 
 /// The certificates that Java trusts: the entries without a key, and the certificate of each key without its issuers.

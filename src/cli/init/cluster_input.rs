@@ -13,10 +13,9 @@ use super::{InitError, print};
 use crate::config::{ConfigErrors, Security};
 use crate::domain::address::{Address, BadAddress};
 use crate::domain::error_chain::chain;
-use crate::kafka::acls::describe_acls;
+use crate::kafka::acls::has_no_authorizer;
 use crate::kafka::cluster::{Cluster, ClusterError, ClusterOptions, Lane, Metadata, Side, Topics};
 use crate::kafka::dial::Secured;
-use crate::wire::error_code::ErrorCode;
 
 /// Time limit of a request for a token or for ACLs.
 const LIMIT: Duration = Duration::from_secs(10);
@@ -185,8 +184,7 @@ async fn lacks_authorizer(cluster: &Cluster) -> bool {
     let Ok(connection) = cluster.any(Lane::Control).await else {
         return false;
     };
-    let acls = describe_acls(&connection, LIMIT).await;
-    acls.is_err_and(|error| error.code() == Some(ErrorCode::SECURITY_DISABLED))
+    has_no_authorizer(&connection, LIMIT).await
 }
 
 /// Typed addresses, and the keys for them.

@@ -7,6 +7,7 @@ use super::prompt::Prompt;
 use super::security::{Keys, MECHANISMS, MissingSetting};
 use super::{InitError, may_replace};
 use crate::kafka::cluster::Side;
+use crate::security::{Store, store_kind};
 
 /// The keys of one cluster, and the prompt that completes them.
 pub(super) struct Missing<'a> {
@@ -164,13 +165,6 @@ impl Missing<'_> {
     }
 }
 
-/// A kind of Java's stores.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Store {
-    Jks,
-    Pkcs12,
-}
-
 /// The kind of store in a file, by its first bytes; `None` for PEM and all else.
 fn store_of(file: &str) -> Option<Store> {
     let mut start = [0; 9];
@@ -178,12 +172,7 @@ fn store_of(file: &str) -> Option<Store> {
         .ok()?
         .read_exact(&mut start)
         .ok()?;
-    match start {
-        [0xfe, 0xed, 0xfe, 0xed, ..] => Some(Store::Jks),
-        // A sequence that begins with the version 3.
-        [0x30, ..] if start.windows(3).any(|bytes| bytes == [2, 1, 3]) => Some(Store::Pkcs12),
-        _ => None,
-    }
+    store_kind(&start)
 }
 
 #[cfg(test)]

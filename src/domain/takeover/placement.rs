@@ -1,5 +1,5 @@
-//! Keeps new partitions of other topics away from truemirror while it is a broker, and chooses real brokers for the partitions that it gets
-//! all the same. Must not talk to brokers.
+//! Keeps new partitions of other topics away from truemirror while it is a broker. Chooses real brokers for the partitions that the
+//! controller still places on truemirror. Must not talk to brokers.
 //!
 //! The controller (`StripedReplicaPlacer`) takes one broker of each rack in turn, and the fenced brokers of a rack after its unfenced
 //! brokers. The first replica is never fenced. Only a cordon keeps a broker out, but a cordoned broker cannot be added to a partition.

@@ -6,8 +6,7 @@ use super::needed::Version;
 use super::rights::{Kind, Rights};
 use super::scope::Scope;
 use crate::cli::survey::Connected;
-use crate::domain::topics::read_only::{probe, probe_group};
-use crate::kafka::acls::describe_acls_like;
+use crate::kafka::acls;
 use crate::kafka::admin::describe_groups;
 use crate::kafka::connection::Connection;
 use crate::kafka::group_configs::knows_group_configs;
@@ -37,9 +36,7 @@ pub(super) async fn has_no_authorizer(connected: &Connected) -> bool {
     let Ok(connection) = connected.any().await else {
         return false;
     };
-    let rule = probe(&probe_group(0));
-    let found = describe_acls_like(&connection, &rule, false, connected.timeout).await;
-    found.is_err_and(|error| error.code() == Some(ErrorCode::SECURITY_DISABLED))
+    acls::has_no_authorizer(&connection, connected.timeout).await
 }
 
 /// True if the cluster shows that one of the rights is missing.

@@ -122,7 +122,7 @@ pub(super) fn notes<'k>(
     lines
 }
 
-/// What stands in front of a key.
+/// The prefix of a key: none, the alias of a cluster, or a flow.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Scope {
     All,
