@@ -222,9 +222,10 @@ async fn search(logs: &Uncompared<'_>) -> Result<Surplus, NoSurplus> {
             committed,
         };
         if let Some(own_from) = Box::pin(beginning.damage()).await? {
+            let copied_end = found.uncopied.map_or(below, |offset| offset.min(below));
             surplus = Surplus {
                 // The source had the records that were copied, although its cleaner has removed them.
-                own_from: own_from.max(below).min(from),
+                own_from: own_from.max(copied_end).min(from),
                 is_cleaned: true,
                 ..counted(sides, whole, whole.start).await?
             };
@@ -390,6 +391,14 @@ struct Fork {
     offset: i64,
     /// Both logs have an equal record below it. So they have a common beginning.
     is_proved: bool,
+    /// In a compacted log, the first record behind the last equal one that [`is_uncopied`].
+    uncopied: Option<i64>,
+}
+
+/// True if the newest round cannot have copied the destination's record at the offset of the source's `batch`, whatever the history says.
+/// After a truncation, an owner can count the control record of an earlier owner's stop as copied.
+fn is_uncopied(shared: Shared, batch: &VisibleBatch) -> bool {
+    shared.from_destination && batch.aborts.is_some()
 }
 
 /// The first offset of `range` at which consumers see a difference, else its end. In a compacted log, a record on one side only is no
@@ -411,7 +420,7 @@ async fn fork(
     };
     let mut source_batches = batches(Side::Source, true);
     let mut destination_batches = batches(Side::Destination, committed);
-    let (mut fork, mut is_proved) = (None, false);
+    let (mut fork, mut is_proved, mut uncopied) = (None, false, None);
     let last = loop {
         let theirs = source.offset().await.map_err(Unread::source)?;
         let ours = destination.offset().await.map_err(Unread::destination)?;
@@ -428,6 +437,9 @@ async fn fork(
                 .running()
                 .is_some_and(|round| offset >= round.written_from);
             let batch = source_batches.at(offset).await.map_err(Unread::source)?;
+            if batch.is_some_and(|batch| is_uncopied(shared, batch)) {
+                uncopied = lower(uncopied, Some(offset));
+            }
             if batch.is_some_and(|batch| {
                 never_had_record(batch, offset) || (was_record && batch.aborts.is_some())
             }) {
@@ -448,7 +460,7 @@ async fn fork(
                 // truemirror joins batches, so the rest of one side's batch can be records that the other side has lost.
                 let batch_end = lower(source.batch_end(), destination.batch_end());
                 common_end = common_end.max(batch_end.unwrap_or(offset));
-                (fork, is_proved) = (None, true);
+                (fork, is_proved, uncopied) = (None, true, None);
             }
             None if compacted && offset < common_end && !is_doubtful => {}
             None if compacted => fork = lower(fork, Some(offset)),
@@ -456,13 +468,50 @@ async fn fork(
         }
     };
     let offset = fork.unwrap_or(last);
-    Ok(Fork { offset, is_proved })
+    Ok(Fork {
+        offset,
+        is_proved,
+        uncopied,
+    })
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::domain::state_topic::round::{Author, Fact, History};
     use crate::domain::types::{LeaderEpoch, ProducerId};
+
+    /// A round that copied the offsets below 2, and was stopped at 4.
+    fn stopped(author: Author) -> Shared {
+        let history = History {
+            copied_end: 2,
+            log_end: Some(4),
+            ..History::unknown((TopicId::default(), TopicId::default()))
+        };
+        Shared::of([Fact { history, author }])
+    }
+
+    fn batch(offset: i64, is_control: bool) -> VisibleBatch {
+        VisibleBatch {
+            base_offset: offset,
+            end_offset: offset + 1,
+            producer_id: ProducerId(i64::MAX),
+            leader_epoch: LeaderEpoch(1),
+            transactional: is_control,
+            aborts: is_control.then_some(true),
+            is_aborted: false,
+            size_bytes: 0,
+            records: Vec::new(),
+        }
+    }
+
+    #[test]
+    fn a_control_record_is_no_copy_of_a_record() {
+        assert!(is_uncopied(stopped(Author::Reverse), &batch(1, true)));
+        assert!(!is_uncopied(stopped(Author::Reverse), &batch(1, false)));
+        // The source can have got a filler from another mirror, in place of a cleaned record.
+        assert!(!is_uncopied(stopped(Author::Itself), &batch(1, true)));
+    }
 
     #[test]
     fn the_cleaner_leaves_no_marker_and_no_aborted_batch_in_place_of_a_record() {
