@@ -231,6 +231,18 @@ async fn search(logs: &Uncompared<'_>) -> Result<Surplus, NoSurplus> {
             };
         }
     }
+    if let Some(offset) = found.at_stop.filter(|_| surplus.from >= surplus.end) {
+        // An alignment refuses this log, although later records are equal and explain what one side lacks.
+        surplus = Surplus {
+            own_from: if shared.from_destination {
+                offset
+            } else {
+                from
+            },
+            is_cleaned: true,
+            ..counted(sides, whole, whole.start).await?
+        };
+    }
     Ok(surplus)
 }
 
@@ -393,12 +405,20 @@ struct Fork {
     is_proved: bool,
     /// In a compacted log, the first record behind the last equal one that [`is_uncopied`].
     uncopied: Option<i64>,
+    /// In a compacted log, the first record of one side at whose offset the other side has a control record of its stop.
+    at_stop: Option<i64>,
 }
 
 /// True if the newest round cannot have copied the destination's record at the offset of the source's `batch`, whatever the history says.
 /// After a truncation, an owner can count the control record of an earlier owner's stop as copied.
 fn is_uncopied(shared: Shared, batch: &VisibleBatch) -> bool {
     shared.from_destination && batch.aborts.is_some()
+}
+
+/// True if an alignment takes this `batch` of `side` for a control record of a stop. Compaction does not explain it.
+fn is_of_stop(shared: Shared, side: Side, batch: &VisibleBatch) -> bool {
+    let was_stopped = shared.from_destination == (side == Side::Source);
+    was_stopped && batch.aborts.is_some() && shared.is_of_stop(batch.base_offset)
 }
 
 /// The first offset of `range` at which consumers see a difference, else its end. In a compacted log, a record on one side only is no
@@ -421,6 +441,7 @@ async fn fork(
     let mut source_batches = batches(Side::Source, true);
     let mut destination_batches = batches(Side::Destination, committed);
     let (mut fork, mut is_proved, mut uncopied) = (None, false, None);
+    let mut at_stop = None;
     let last = loop {
         let theirs = source.offset().await.map_err(Unread::source)?;
         let ours = destination.offset().await.map_err(Unread::destination)?;
@@ -440,6 +461,9 @@ async fn fork(
             if batch.is_some_and(|batch| is_uncopied(shared, batch)) {
                 uncopied = lower(uncopied, Some(offset));
             }
+            if batch.is_some_and(|batch| is_of_stop(shared, Side::Source, batch)) {
+                at_stop = lower(at_stop, Some(offset));
+            }
             if batch.is_some_and(|batch| {
                 never_had_record(batch, offset) || (was_record && batch.aborts.is_some())
             }) {
@@ -451,6 +475,9 @@ async fn fork(
                 .at(offset)
                 .await
                 .map_err(Unread::destination)?;
+            if batch.is_some_and(|batch| is_of_stop(shared, Side::Destination, batch)) {
+                at_stop = lower(at_stop, Some(offset));
+            }
             if batch.is_some_and(|batch| never_had_record(batch, offset)) {
                 break offset;
             }
@@ -472,6 +499,7 @@ async fn fork(
         offset,
         is_proved,
         uncopied,
+        at_stop,
     })
 }
 
@@ -502,6 +530,20 @@ mod tests {
             is_aborted: false,
             size_bytes: 0,
             records: Vec::new(),
+        }
+    }
+
+    #[test]
+    fn only_the_stopped_log_has_control_records_of_a_stop() {
+        for (author, side, other) in [
+            (Author::Itself, Side::Destination, Side::Source),
+            (Author::Reverse, Side::Source, Side::Destination),
+        ] {
+            let shared = stopped(author);
+            let at = |offset| is_of_stop(shared, side, &batch(offset, true));
+            assert_eq!([1, 2, 3, 4].map(at), [false, true, true, false]);
+            assert!(!is_of_stop(shared, side, &batch(2, false)));
+            assert!(!is_of_stop(shared, other, &batch(2, true)));
         }
     }
 
