@@ -54,6 +54,9 @@ pub(super) struct Compared {
     never_had: VecDeque<Range<i64>>,
     /// The first such record behind the last equal record.
     unmatched: Option<Unmatched>,
+    /// The first record at the offset of an aborted record or a client's control record of the source. No later record explains it: the
+    /// source can lose the commit marker of a copied transaction, and keep the records in between.
+    contradicted: Option<Unmatched>,
     /// Both logs have an equal record.
     pub(super) is_proved: bool,
     /// The next offset of the destination to compare.
@@ -71,6 +74,7 @@ impl Compared {
             of_stop: VecDeque::new(),
             never_had: VecDeque::new(),
             unmatched: None,
+            contradicted: None,
             is_proved: false,
             destination: VecDeque::new(),
             filled: stops.then(VecDeque::new),
@@ -155,7 +159,11 @@ impl Compared {
             }
             let is_copied = may_be_filled && self.was_copied(record.offset, batch.leader_epoch);
             if record.offset >= batch.base_offset && !is_copied {
-                self.unmatched.get_or_insert(Unmatched {
+                let first = match never_had_record(batch, record.offset) {
+                    true => &mut self.contradicted,
+                    false => &mut self.unmatched,
+                };
+                first.get_or_insert(Unmatched {
                     record,
                     producer_id,
                     may_be_filled,
@@ -224,8 +232,10 @@ impl Compared {
                 return surplus;
             }
         }
-        self.unmatched
-            .take()
+        [self.unmatched.take(), self.contradicted.take()]
+            .into_iter()
+            .flatten()
+            .min_by_key(|unmatched| unmatched.record.offset)
             .map(|unmatched| AlignFailure::Differs {
                 offset: unmatched.record.offset,
                 source_has: NO_RECORD.to_owned(),
@@ -345,6 +355,19 @@ mod tests {
         assert_eq!(at(aborted(0)), Some(0));
         assert_eq!(at(control(0, CLIENT)), Some(0));
         assert_eq!(at(control(0, TRUEMIRROR)), Some(0));
+    }
+
+    #[test]
+    fn a_later_equal_record_does_not_explain_an_abort_at_the_source() {
+        let destination = [record(0, "a"), record(1, "b"), record(2, "c")];
+        let at = |source| {
+            let source = [control(0, TRUEMIRROR), source, record(2, "c")];
+            difference(Shared::default(), &source, &destination)
+        };
+        assert_eq!(at(emptied(1)), None);
+        assert_eq!(at(control(1, TRUEMIRROR)), None);
+        assert_eq!(at(aborted(1)), Some(1));
+        assert_eq!(at(control(1, CLIENT)), Some(1));
     }
 
     #[test]
