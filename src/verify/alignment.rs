@@ -17,6 +17,7 @@ use crate::domain::records::align::{
 use crate::domain::types::{LeaderEpoch, ProducerId, TopicId, TopicPartition};
 use crate::kafka::admin::describe_configs;
 use crate::kafka::cluster::{Cluster, Lane, Side};
+use crate::kafka::comparer::Comparer;
 use crate::kafka::offsets::{ListedOffset, OffsetKind, PartitionError, list_offsets};
 use crate::kafka::reader::{ReadError, ReadOptions, VisibleReader};
 use crate::kafka::tail::{proof_start, tail};
@@ -522,7 +523,13 @@ impl Request {
         // All batches were copied or compared before, so compaction removed the records that one side lacks.
         ensure(compared.finish())?;
         // That does not hold for a new round: another mirror can have replaced the end of the source's log since the stop.
-        let is_doubtful = !self.is_adopted() && compared.comparer.lacks(Side::Destination);
+        let mut is_doubtful = !self.is_adopted() && compared.comparer.lacks(Side::Destination);
+        // A filler can stand for a record that an earlier leader of the source had cleaned. The source then has a later record of its key.
+        // Otherwise the source's log was replaced. A stop also reads aborted records, so it cannot judge by keys.
+        if self.is_adopted() && !self.stops && compared.has_doubtful_filler() {
+            Box::pin(self.look_ahead(Side::Destination, &mut compared.comparer)).await?;
+            is_doubtful = compared.comparer.lacks(Side::Destination);
+        }
         Ok((!is_doubtful).then_some(compared))
     }
 
@@ -566,13 +573,7 @@ impl Request {
     ) -> Result<Option<AlignFailure>, AlignError> {
         let comparer = &mut compared.comparer;
         if comparer.lacks(Side::Source) {
-            // The later record may lie where the destination has nothing yet.
-            let (_, end) = self.start_and(&self.source, OffsetKind::LastStable).await?;
-            let (source, partition) = (self.source.clone(), self.partition.clone());
-            let (range, options) = (self.destination_log_end_offset..end, self.options(true));
-            let mut reader =
-                VisibleReader::new(source, partition, self.source_topic_id, range, options);
-            comparer.look_ahead(Side::Source, &mut reader).await?;
+            self.look_ahead(Side::Source, comparer).await?;
         }
         let Some((offset, lacks)) = comparer.lacking() else {
             return Ok(comparer.overflowed().then_some(AlignFailure::TooManyKeys));
@@ -587,6 +588,16 @@ impl Request {
             destination_has: has(Side::Destination),
             producer_id: ProducerId::NONE,
         }))
+    }
+
+    /// Reads the source behind the destination's end, until later records of the same keys explain the records that `side` lacks.
+    async fn look_ahead(&self, side: Side, comparer: &mut Comparer) -> Result<(), AlignError> {
+        let (_, end) = self.start_and(&self.source, OffsetKind::LastStable).await?;
+        let (source, partition) = (self.source.clone(), self.partition.clone());
+        let (range, options) = (self.destination_log_end_offset..end, self.options(true));
+        let mut reader =
+            VisibleReader::new(source, partition, self.source_topic_id, range, options);
+        Ok(comparer.look_ahead(side, &mut reader).await?)
     }
 
     /// A comparison that waits for a slow broker ends soon, so that others can run. It is repeated later.

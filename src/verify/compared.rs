@@ -7,6 +7,7 @@ use crate::domain::append::is_of_truemirror;
 use crate::domain::partition::Hidden;
 use crate::domain::records::align::{AlignFailure, Shared};
 use crate::domain::types::{LeaderEpoch, ProducerId};
+use crate::kafka::cluster::Side;
 use crate::kafka::comparer::Comparer;
 use crate::kafka::reader::VisibleBatch;
 use crate::kafka::record_format::describe;
@@ -57,6 +58,10 @@ pub(super) struct Compared {
     /// The first record at the offset of an aborted record or a client's control record of the source. No later record explains it: the
     /// source can lose the commit marker of a copied transaction, and keep the records in between.
     contradicted: Option<Unmatched>,
+    /// The offsets of truemirror's control records at the destination, as far as they were read and not passed.
+    fillers: VecDeque<Range<i64>>,
+    /// The source has a record at the offset of such a filler.
+    has_filled_record: bool,
     /// Both logs have an equal record.
     pub(super) is_proved: bool,
     /// The next offset of the destination to compare.
@@ -75,6 +80,8 @@ impl Compared {
             never_had: VecDeque::new(),
             unmatched: None,
             contradicted: None,
+            fillers: VecDeque::new(),
+            has_filled_record: false,
             is_proved: false,
             destination: VecDeque::new(),
             filled: stops.then(VecDeque::new),
@@ -95,6 +102,12 @@ impl Compared {
         if never_had_record(&batch, batch.base_offset) {
             self.never_had
                 .push_back(batch.base_offset..batch.end_offset);
+        } else if batch.aborts.is_some() {
+            // A large aborted transaction leaves a long run of fillers.
+            match self.fillers.back_mut() {
+                Some(run) if run.end == batch.base_offset => run.end = batch.end_offset,
+                _ => self.fillers.push_back(batch.base_offset..batch.end_offset),
+            }
         }
         let is_hidden = batch.transactional && batch.records.is_empty();
         if let Some(filled) = self.filled.as_mut().filter(|_| is_hidden) {
@@ -224,6 +237,11 @@ impl Compared {
         self.compare(Some(record), theirs)
     }
 
+    /// True if the destination has a filler in place of a record, and lacks a record that none of its later records explains.
+    pub(super) fn has_doubtful_filler(&self) -> bool {
+        self.has_filled_record && self.comparer.lacks(Side::Destination)
+    }
+
     /// Compares what the destination has behind the source's last record.
     pub(super) fn finish(&mut self) -> Option<AlignFailure> {
         while let Some(theirs) = self.destination.pop_front() {
@@ -254,6 +272,8 @@ impl Compared {
         let offset = source.or(theirs)?.offset;
         while self.of_stop.pop_front_if(|at| *at < offset).is_some() {}
         while self.never_had.pop_front_if(|at| at.end <= offset).is_some() {}
+        while self.fillers.pop_front_if(|at| at.end <= offset).is_some() {}
+        self.has_filled_record |= self.fillers.front().is_some_and(|at| at.contains(&offset));
         // Compaction does not explain the absence of a record that a log never had, for example at the offset of its stop.
         let never_had = self.of_stop.front() == Some(&offset)
             || self
@@ -377,6 +397,26 @@ mod tests {
         assert_eq!(at(control(0, TRUEMIRROR)), None);
         assert_eq!(at(aborted(0)), Some(0));
         assert_eq!(at(control(0, CLIENT)), Some(0));
+    }
+
+    #[test]
+    fn a_filler_in_place_of_the_last_record_of_a_key_is_doubtful() {
+        let is_doubtful = |first, later_key| {
+            let valued = |offset, key| {
+                let mut batch = record(offset, key);
+                batch.records[0].value = Some("value".into());
+                batch
+            };
+            let mut compared = Compared::new(true, false, Shared::default());
+            compared.take_destination(first);
+            compared.take_destination(valued(1, later_key));
+            assert_eq!(compared.take_source(valued(0, "a")), None);
+            assert_eq!(compared.take_source(valued(1, later_key)), None);
+            compared.has_doubtful_filler()
+        };
+        assert!(is_doubtful(control(0, TRUEMIRROR), "b"));
+        assert!(!is_doubtful(control(0, TRUEMIRROR), "a"));
+        assert!(!is_doubtful(emptied(0), "b"));
     }
 
     #[test]
