@@ -224,7 +224,25 @@ impl Handle {
         seen_offset: Option<i64>,
         dry_run: bool,
     ) -> Result<Vec<Result<bool, Refusal>>, Unavailable> {
+        self.change_all_topics(mirror, topics, |_| false, change, seen_offset, dry_run)
+            .await
+    }
+
+    /// Like [`Handle::change_topics`], for `topics` that the caller has selected from the read model. The model lags behind the log, so
+    /// this changes nothing and fails as loading if the log has a stopped topic that `is_missed`.
+    pub(crate) async fn change_all_topics(
+        &self,
+        mirror: Arc<str>,
+        topics: Vec<Arc<str>>,
+        is_missed: impl Fn(&str) -> bool + Send + 'static,
+        change: TopicChange,
+        seen_offset: Option<i64>,
+        dry_run: bool,
+    ) -> Result<Vec<Result<bool, Refusal>>, Unavailable> {
         self.decide(&mirror, move |draft, mirror| {
+            if draft.has_stopped_topic(mirror, is_missed) {
+                return Err(Unavailable::Loading);
+            }
             let each = topics.iter().map(|topic| {
                 if !dry_run {
                     return draft.change_topic(mirror, topic, change, seen_offset);
@@ -233,9 +251,9 @@ impl Handle {
                 let known = draft.topic(mirror, topic).map(|topic| topic.desired);
                 Ok(known != Some(wanted))
             });
-            each.collect()
+            Ok(each.collect())
         })
-        .await
+        .await?
     }
 
     /// Starts the deletion of a mirror.

@@ -141,11 +141,12 @@ impl MirrorService {
         }
     }
 
-    /// Changes the desired state of these topics of the request's mirror.
+    /// Changes the desired state of these topics of the request's mirror. See `Handle::change_all_topics` for `is_missed`.
     async fn change<R: ForMirror>(
         &self,
         request: &R,
         topics: Vec<Arc<str>>,
+        is_missed: impl Fn(&str) -> bool + Send + 'static,
         change: TopicChange,
     ) -> Result<Vec<MirrorTopicResult>, Failure> {
         let mirror = Arc::clone(request.mirror());
@@ -154,7 +155,7 @@ impl MirrorService {
         let dry_run = request.dry_run();
         let responses = self
             .states
-            .change_topics(mirror, topics.clone(), change, seen, dry_run)
+            .change_all_topics(mirror, topics.clone(), is_missed, change, seen, dry_run)
             .await
             .map_err(unavailable)?;
         let outcomes = responses
@@ -182,7 +183,7 @@ impl MirrorService {
         }
         let names = topics.iter().map(|topic| Arc::clone(&topic.topic_name));
         let names: Vec<_> = names.collect();
-        topic_response(self.change(request, names, change).await)
+        topic_response(self.change(request, names, |_| false, change).await)
     }
 
     /// Stopped topics that the mirror selects, but leaves to their clients until a `start`. The mirror has no record of them.
@@ -262,6 +263,9 @@ impl MirrorService {
         if topics.is_empty() && remembered.is_none_or(|mirror| mirror.deleting) {
             return Err(refused(&Refusal::NotBegun));
         }
+        // The mirror may have left a topic to its clients a moment ago. A start that passes it over would leave it stopped unnoticed.
+        let selected = topics.clone();
+        let is_missed = move |name: &str| !selected.contains(name) && patterns.matches(name);
         let (mut results, mut to_change) = (Vec::new(), Vec::new());
         for topic in topics {
             match self.may_start(&mirror, &topic) {
@@ -274,7 +278,9 @@ impl MirrorService {
             let mut given_up: Vec<Arc<str>> =
                 to_change.iter().filter(is_given_up).cloned().collect();
             given_up.extend(self.held_back(&mirror, &to_change).await?);
-            let mut changed = self.change(&request, to_change, TopicChange::Start).await?;
+            let mut changed = self
+                .change(&request, to_change, is_missed, TopicChange::Start)
+                .await?;
             for one in &mut changed {
                 // The mirror begins with the topic as soon as the source has it.
                 if one.error_code == ErrorCode::TOPIC_NOT_IN_CLUSTER_MIRROR {

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use super::{Draft, Refusal, TopicChange};
 use crate::domain::state_topic::state::DesiredState;
-use crate::domain::state_topic::values::{Addition, TopicValue};
+use crate::domain::state_topic::values::{Addition, StateKey, TopicValue};
 
 /// The parts of a stop request that hold for each of its topics.
 #[derive(Clone, Copy, Debug)]
@@ -74,6 +74,19 @@ impl Draft<'_> {
         }
         leaves
     }
+
+    /// True if the mirror has a stopped topic whose name `fits`, in the log or in this draft.
+    pub(crate) fn has_stopped_topic(&self, mirror: &Arc<str>, fits: impl Fn(&str) -> bool) -> bool {
+        let logged = self.shard.topics_of(mirror).map(|(name, _)| name);
+        let drafted = self.latest.keys().filter_map(|key| match key {
+            StateKey::Topic { topic, .. } => Some(topic),
+            _ => None,
+        });
+        logged.chain(drafted).any(|name| {
+            let topic = self.topic(mirror, name);
+            topic.is_some_and(|topic| topic.desired == DesiredState::Stopped) && fits(name)
+        })
+    }
 }
 
 #[cfg(test)]
@@ -119,6 +132,26 @@ mod tests {
             let ended = draft.topic(&m, &t).map(TopicValue::is_to_be_given_back);
             assert_eq!(ended, is_copied.then_some(true));
         }
+    }
+
+    #[test]
+    fn a_topic_that_is_left_to_its_clients_is_found_until_its_start() {
+        let (mut shard, m, t) = (Shard::default(), Arc::from("m"), Arc::from("t"));
+        let mut draft = Draft::new(&shard);
+        draft.remember_mirror(&m, &"source".into(), false, 1);
+        assert!(draft.leave_topic(&m, &t));
+        assert!(draft.has_stopped_topic(&m, |name| name == "t"));
+        assert!(!draft.has_stopped_topic(&m, |name| name != "t"));
+        assert!(!draft.has_stopped_topic(&"other".into(), |_| true));
+        for (offset, record) in (0..).zip(draft.into_records()) {
+            shard.apply(offset, record);
+        }
+        let mut draft = Draft::new(&shard);
+        assert!(draft.has_stopped_topic(&m, |_| true));
+        draft
+            .change_topic(&m, &t, TopicChange::Start, None)
+            .unwrap();
+        assert!(!draft.has_stopped_topic(&m, |_| true));
     }
 
     #[test]
