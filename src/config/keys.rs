@@ -279,6 +279,7 @@ fn read_mirror(section: &Section<'_>, destination: &Destination, earlier: &[Mirr
     let mut acls = section.read("acls", read_acls);
     acls.set_mirrored(topics.filter.clone());
     Mirror {
+        pair: read_pair(section, name.as_ref()),
         name: name.map_or_else(String::new, |name| name.text),
         metadata_refresh_interval: section
             .duration("metadata_refresh_interval", Duration::from_secs(30)),
@@ -331,6 +332,19 @@ fn check_name(section: &Section<'_>, name: &Text, earlier: &[Mirror]) {
             &format!("{text:?} is the name of an earlier mirror, allowed: a unique name"),
         );
     }
+}
+
+/// The records of both mirrors of a pair are told apart by their names.
+fn read_pair(section: &Section<'_>, name: Option<&Text>) -> Option<String> {
+    let pair = section.optional_text("pair")?;
+    if !is_topic_name(&pair.text) || name.is_some_and(|name| name.text == pair.text) {
+        let message = format!(
+            "found {:?}, allowed: the name of the mirror in the other direction, which differs from the name of this mirror",
+            pair.text
+        );
+        section.report("pair", pair.at, &message);
+    }
+    Some(pair.text)
 }
 
 fn read_source(section: &Section<'_>, destination: &Destination) -> Source {

@@ -208,6 +208,8 @@ pub enum LogFormat {
 pub struct Mirror {
     /// A unique name: 1 to 249 characters of topic names.
     pub name: String,
+    /// The mirror in the other direction. When either has stopped a topic, the other continues it.
+    pub pair: Option<String>,
     /// Interval for reading topics, leaders and configs of both clusters.
     pub metadata_refresh_interval: Duration,
     /// Detect or deny other writers.
