@@ -18,6 +18,7 @@ use crate::domain::failback::recreate::OnDivergence;
 use crate::domain::partition::retry::RetryPolicy;
 use crate::domain::records::align::OnGap;
 use crate::domain::topics::read_only::ReadOnlyPolicy;
+use crate::domain::types::LONGEST_NAME;
 
 const SERVERS: &str = "bootstrap_servers";
 const SERVERS_EXAMPLE: &str = "[\"kafka-1.example.org:9092\"]";
@@ -305,8 +306,6 @@ fn read_mirror(section: &Section<'_>, destination: &Destination, earlier: &[Mirr
         retry: section.read("retry", read_retry),
     }
 }
-
-const LONGEST_NAME: usize = 249;
 
 /// The rule of topic names (Kafka's `Topic.validate`).
 pub(crate) fn is_topic_name(text: &str) -> bool {

@@ -7,6 +7,9 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 
+/// The most characters of a topic's name (`Topic.MAX_NAME_LENGTH`).
+pub(crate) const LONGEST_NAME: usize = 249;
+
 /// A broker's `node.id` within one cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct BrokerId(pub i32);

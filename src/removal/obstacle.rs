@@ -4,6 +4,7 @@ use super::subject::Unknown;
 use crate::domain::error_chain::chain;
 use crate::kafka::admin::{AdminError, passes};
 use crate::kafka::cluster::{Cluster, Side};
+use crate::kafka::tools::PREFIXED;
 use crate::wire::error_code::ErrorCode;
 
 /// A step that would fail after the removal.
@@ -47,7 +48,7 @@ impl Obstacle {
                     Resource::Topic(topic) => (format!("topic {topic}"), vec!["--topic", topic]),
                     Resource::TopicPrefix(prefix) => (
                         format!("the topics {prefix}*"),
-                        vec!["--topic", prefix, "--resource-pattern-type", "prefixed"],
+                        [["--topic", prefix], PREFIXED].concat(),
                     ),
                 };
                 let cluster = match side {

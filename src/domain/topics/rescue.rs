@@ -3,11 +3,10 @@
 
 use std::sync::Arc;
 
+use crate::domain::types::LONGEST_NAME;
+
 /// Text between the name of a topic and the time in the name of its rescue topic.
 const DIVERGED: &str = ".diverged.";
-
-/// The most characters of a topic's name (`Topic.MAX_NAME_LENGTH`).
-const LONGEST_NAME: usize = 249;
 
 /// Header with the old partition, as decimal digits.
 pub const PARTITION_HEADER: &str = "truemirror.partition";

@@ -16,6 +16,7 @@ use crate::domain::append::AppendFailure;
 use crate::domain::error_chain::chain;
 use crate::domain::state_topic::values::TopicValue;
 use crate::domain::topics::rescue::{rescue_prefix, rescue_topic};
+use crate::kafka::tools::PREFIXED;
 use crate::removal::Subject;
 use crate::rescue::{Rescue, RescueError};
 use crate::wire::error_code::ErrorCode;
@@ -116,7 +117,7 @@ fn failed(context: &Context, topic: &str, rescue_topic: &str, error: RescueError
     let denied = || {
         let rights = tools.remedy(
             &["Create", "Write", "Read"],
-            &["--topic", &prefix, "--resource-pattern-type", "prefixed"],
+            &[["--topic", &prefix], PREFIXED].concat(),
         );
         StepError::Refused(format!(
             "{UNSAVED}: a right on the rescue topic {rescue_topic} is missing; {rights}"

@@ -3,9 +3,7 @@
 use regex_syntax::hir::literal::{Extractor, Literal};
 
 use crate::config::NamePatterns;
-
-/// The longest name of a topic.
-const LONGEST_NAME: usize = 249;
+use crate::domain::types::LONGEST_NAME;
 
 /// The names that one ACL applies to.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
