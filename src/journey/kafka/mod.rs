@@ -1,6 +1,7 @@
 //! A Kafka cluster in memory: one broker that is also the controller and the coordinator of all groups. It speaks Kafka's protocol on a
 //! simulated port. Elections and slow followers are the subject of `mirror/simulation`. Must not know its clients.
 
+mod acls;
 mod controller;
 mod groups;
 pub(super) mod log;
@@ -22,6 +23,7 @@ use self::controller::Guest;
 pub(super) use self::groups::Commit;
 use self::groups::Group;
 pub(super) use self::topics::{Configs, Topic};
+use crate::domain::access::acls::AclRule;
 use crate::host::random::random;
 use crate::host::simulated::Listener;
 use crate::wire::api::api_versions::{
@@ -65,6 +67,8 @@ pub(super) struct State {
     pub(super) failing: f64,
     /// Topics that truemirror may not create.
     pub(super) create_denied: BTreeSet<Arc<str>>,
+    pub(super) has_authorizer: bool,
+    pub(super) acls: BTreeSet<AclRule>,
     /// Counts the requests that have changed something.
     pub(super) changes: u64,
     /// Topics that have lost records through a request.
@@ -256,6 +260,7 @@ requests! {
         admin::MetadataRequest => metadata,
         admin::DescribeClusterRequest => describe_cluster,
         admin::DescribeConfigsRequest => describe_configs,
+        admin::DescribeAclsRequest => describe_acls,
         admin::ListGroupsRequest => list_groups,
         admin::DescribeGroupsRequest => describe_groups,
         admin::OffsetFetchRequest => offset_fetch,
@@ -272,6 +277,8 @@ requests! {
         admin::CreatePartitionsRequest => create_partitions,
         admin::DeleteTopicsRequest => delete_topics,
         admin::IncrementalAlterConfigsRequest => alter_configs,
+        admin::CreateAclsRequest => create_acls,
+        admin::DeleteAclsRequest => delete_acls,
         admin::OffsetCommitRequest => offset_commit,
         produce::ProduceRequest => produce,
         txn_markers::WriteTxnMarkersRequest => write_markers,

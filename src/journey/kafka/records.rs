@@ -158,6 +158,9 @@ impl State {
 
     /// The base offset and the log append time.
     fn append(&mut self, topic: &str, index: i32, bytes: Bytes) -> Result<(i64, i64), ErrorCode> {
+        if self.denies_write(topic) {
+            return Err(ErrorCode::TOPIC_AUTHORIZATION_FAILED);
+        }
         let batch = only_batch(bytes);
         let repeated = self
             .led(topic, index, LeaderEpoch::NONE)?

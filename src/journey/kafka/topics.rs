@@ -36,8 +36,9 @@ const BROKER_RESOURCE: i8 = 4;
 const OWN: i8 = 1;
 const DEFAULT: i8 = 5;
 
-/// A bit for each `AclOperation`, and the bit of Create.
+/// A bit for each `AclOperation`, and the bits of Write and Create.
 pub(super) const ALL_RIGHTS: i32 = 0x1ff8;
+const WRITE: i32 = 1 << 4;
 const CREATE: i32 = 1 << 5;
 
 #[derive(Debug)]
@@ -149,6 +150,7 @@ impl State {
             let denied = self.create_denied.contains(name.as_str());
             let rights = match request.include_topic_authorized_operations {
                 true if denied => ALL_RIGHTS & !CREATE,
+                true if self.denies_write(name.as_str()) => ALL_RIGHTS & !WRITE,
                 true => ALL_RIGHTS,
                 false => i32::MIN,
             };
