@@ -19,3 +19,4 @@ pub mod records;
 pub mod sasl;
 pub mod schema;
 pub mod state_record;
+pub mod switch_record;

@@ -11,6 +11,7 @@ use super::bounded::{DecodeError, EncodeError, Reader, Writer};
 use super::group_record::{self, COMMITS, CONFIGS, INHERITED};
 use super::history_record::{HistoryFields, PartitionHistoryFields};
 use super::schema::{Field, Layout, wire_struct};
+use super::switch_record::SwitchFields;
 use crate::domain::access::acls::{AclRule, Operation, PatternType, Permission, ResourceType};
 use crate::domain::state_topic::state::{DesiredState, PartitionState};
 use crate::domain::state_topic::values::{
@@ -216,6 +217,8 @@ wire_struct! {
     tagged {
         /// truemirror is deleting the mirror.
         0 => deleting: bool [0..],
+        /// The running or the last switch.
+        20 => switch: SwitchFields [0..],
     }
 }
 
@@ -411,6 +414,7 @@ fn encode_value(value: &StateValue) -> Result<Bytes, EncodeError> {
             fingerprint: value.fingerprint,
             state_epoch: value.state_epoch,
             deleting: value.deleting,
+            switch: SwitchFields::of(value.switch.as_deref()),
         }
         .encode(VALUE, &mut w),
         StateValue::StoppedTopic(value) => StoppedTopicFields {
@@ -602,6 +606,7 @@ fn decode_value(type_id: i16, bytes: Bytes) -> Result<StateValue, StateRecordErr
                 fingerprint: fields.fingerprint,
                 state_epoch: fields.state_epoch,
                 deleting: fields.deleting,
+                switch: fields.switch.into_value().map(Arc::new),
             })
         }
     };
@@ -714,6 +719,7 @@ mod tests {
                     fingerprint: -5,
                     state_epoch: 1,
                     deleting: true,
+                    switch: None,
                 })),
             },
             StateRecord {

@@ -4,4 +4,5 @@ pub(crate) mod group_records;
 pub(crate) mod round;
 pub mod route;
 pub mod state;
+pub(crate) mod switch;
 pub mod values;

@@ -48,6 +48,8 @@ pub fn unfit_configs(
     unfit.collect()
 }
 
+pub use super::switch::{SwitchOptions, SwitchStep, SwitchValue};
+
 /// One partition of one mirror.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct MirrorPartition {
@@ -383,6 +385,8 @@ pub struct MirrorValue {
     pub state_epoch: i32,
     /// True while truemirror deletes the mirror.
     pub deleting: bool,
+    /// The running or the last switch.
+    pub switch: Option<Arc<SwitchValue>>,
 }
 
 /// A topic that a mirror had stopped before the mirror was deleted.

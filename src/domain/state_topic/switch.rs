@@ -1,0 +1,148 @@
+//! The record of a switch: its topics, its options and its step. Must not decide the next step.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+/// A step of a switch, in their order. A switch can be given up before [`SwitchStep::Stop`].
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+#[non_exhaustive]
+pub enum SwitchStep {
+    /// Checks states, lag, transactions and rights.
+    #[default]
+    Check,
+    /// Denies writes at the source, or waits until they end.
+    Quiet,
+    /// Waits for the last records.
+    Records,
+    /// Copies the last commits.
+    Commits,
+    /// Compares the ends of both logs.
+    Compare,
+    /// The stop is decided. A large decision takes several appends, so some topics may not have it yet.
+    Stop,
+    /// Waits until clients may write at the destination.
+    Writable,
+    /// The destination is writable.
+    Done,
+    /// Lifts the write fence.
+    GivingUp,
+    /// The switch has ended without its stop.
+    GivenUp,
+}
+
+impl SwitchStep {
+    /// All steps. The index is the stored number.
+    pub(crate) const ALL: [Self; 10] = [
+        Self::Check,
+        Self::Quiet,
+        Self::Records,
+        Self::Commits,
+        Self::Compare,
+        Self::Stop,
+        Self::Writable,
+        Self::Done,
+        Self::GivingUp,
+        Self::GivenUp,
+    ];
+
+    pub(crate) fn index(self) -> usize {
+        Self::ALL.iter().take_while(|step| **step != self).count()
+    }
+
+    pub(crate) fn is_over(self) -> bool {
+        matches!(self, Self::Done | Self::GivenUp)
+    }
+
+    /// The step for operators.
+    pub(crate) fn words(self, fence: bool) -> &'static str {
+        match self {
+            Self::Check => "check",
+            Self::Quiet if fence => "deny writes at the source",
+            Self::Quiet => "wait until the source is quiet",
+            Self::Records => "copy the last records",
+            Self::Commits => "copy the last commits",
+            Self::Compare => "compare the ends of both logs",
+            Self::Stop => "stop",
+            Self::Writable => "make the destination writable",
+            Self::Done => "done",
+            Self::GivingUp => "give up",
+            Self::GivenUp => "given up",
+        }
+    }
+}
+
+/// The request of an operator for a switch.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct SwitchOptions {
+    /// The topics that the command names.
+    pub names: Vec<Arc<str>>,
+    /// Regular expressions for the whole names of further topics.
+    pub patterns: Vec<Arc<str>>,
+    /// An ACL denies writes at the source.
+    pub fence: bool,
+    /// The stop raises the leader epochs.
+    pub raise_epochs: bool,
+    /// The switch is given up if its stop is not decided after this time.
+    pub timeout: Duration,
+}
+
+/// The running or the last switch of a mirror.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct SwitchValue {
+    /// Counts the switches of the mirror, from 1.
+    pub id: i32,
+    /// The request.
+    pub options: SwitchOptions,
+    /// The topics, sorted. A topic that the source adds joins them if a pattern matches.
+    pub topics: Vec<Arc<str>>,
+    /// The current step.
+    pub step: SwitchStep,
+    /// The time of each step so far, in the order of the steps. Each coordinator adds the time on its own clock.
+    pub took: Vec<Duration>,
+    /// Why the step waits, or why the switch was given up.
+    pub reason: Option<Arc<str>>,
+    /// Facts that the operator must read at the end.
+    pub warnings: Vec<Arc<str>>,
+    /// The source has partitions without a copy, so all processes list the clusters often.
+    pub lacks_partitions: bool,
+}
+
+impl SwitchValue {
+    /// True if the switch runs and needs the write fence of this topic.
+    pub(crate) fn has(&self, topic: &str) -> bool {
+        self.step < SwitchStep::Done
+            && self
+                .topics
+                .binary_search_by(|own| (**own).cmp(topic))
+                .is_ok()
+    }
+
+    pub(crate) fn time_of(&self, step: SwitchStep) -> Duration {
+        self.took.get(step.index()).copied().unwrap_or_default()
+    }
+
+    /// The time of all steps.
+    pub(crate) fn time(&self) -> Duration {
+        let all = self.took.iter().copied();
+        all.fold(Duration::ZERO, Duration::saturating_add)
+    }
+
+    /// Adds time to the current step.
+    pub(crate) fn spend(&mut self, time: Duration) {
+        self.took.resize(SwitchStep::ALL.len(), Duration::ZERO);
+        if let Some(took) = self.took.get_mut(self.step.index()) {
+            *took = took.saturating_add(time);
+        }
+    }
+
+    /// The sentence about a running switch.
+    pub(crate) fn words(&self) -> Option<String> {
+        let step = self.step.words(self.options.fence);
+        let reason = self.reason.as_ref().map(|reason| format!(": {reason}"));
+        let words = format!(
+            "a switch runs, at the step \"{step}\"{}",
+            reason.unwrap_or_default()
+        );
+        (!self.step.is_over()).then_some(words)
+    }
+}

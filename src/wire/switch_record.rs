@@ -1,0 +1,124 @@
+//! The record of a switch as fields and back, for the state topic and the mirror calls. Must not know the steps' meaning.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::schema::wire_struct;
+use crate::domain::state_topic::switch::{SwitchOptions, SwitchStep, SwitchValue};
+
+wire_struct! {
+    /// The request for a switch.
+    pub struct SwitchOptionsFields {
+        /// The named topics.
+        names: Vec<Arc<str>> [0..],
+        /// Regular expressions for the whole names of further topics.
+        patterns: Vec<Arc<str>> [0..],
+        /// An ACL denies writes at the source.
+        fence: bool [0..],
+        /// The stop raises the leader epochs.
+        raise_epochs: bool [0..],
+        /// The time until the switch is given up, in milliseconds.
+        timeout_ms: i64 [0..],
+    }
+}
+
+wire_struct! {
+    /// The running or the last switch of a mirror.
+    pub struct SwitchFields {
+        /// Counts the switches of the mirror; 0: there was none.
+        id: i32 [0..],
+        /// The request.
+        options: SwitchOptionsFields [0..],
+        /// The topics.
+        topics: Vec<Arc<str>> [0..],
+        /// The number of the step.
+        step: i8 [0..],
+        /// The milliseconds of each step, by its number.
+        took_ms: Vec<i64> [0..],
+        /// Why the step waits, or why the switch was given up.
+        reason: Option<Arc<str>> [0..],
+        /// Facts that the operator must read at the end.
+        warnings: Vec<Arc<str>> [0..],
+        /// The source has partitions without a copy.
+        lacks_partitions: bool [0..],
+    }
+}
+
+wire_struct! {
+    /// The response to the request for a switch.
+    pub struct SwitchResult {
+        /// The switch to follow; 0: none; -1: the process does not know switches.
+        id: i32 [0..] = -1,
+        /// The switch was running before this request.
+        was_running: bool [0..],
+        /// The topics to switch.
+        topics: Vec<Arc<str>> [0..],
+        /// The selected topics that were stopped before.
+        stopped: Vec<Arc<str>> [0..],
+        /// For a dry run: why the switch would be refused, or null.
+        obstacle: Option<Arc<str>> [0..],
+        /// For a dry run: the producers and groups that are active at the source, a line each.
+        active: Vec<Arc<str>> [0..],
+    }
+}
+
+fn millis(time: Duration) -> i64 {
+    i64::try_from(time.as_millis()).unwrap_or(i64::MAX)
+}
+
+fn time(millis: i64) -> Duration {
+    Duration::from_millis(u64::try_from(millis).unwrap_or(0))
+}
+
+impl SwitchOptionsFields {
+    pub(crate) fn of(options: &SwitchOptions) -> Self {
+        Self {
+            names: options.names.clone(),
+            patterns: options.patterns.clone(),
+            fence: options.fence,
+            raise_epochs: options.raise_epochs,
+            timeout_ms: millis(options.timeout),
+        }
+    }
+
+    pub(crate) fn into_options(self) -> SwitchOptions {
+        SwitchOptions {
+            names: self.names,
+            patterns: self.patterns,
+            fence: self.fence,
+            raise_epochs: self.raise_epochs,
+            timeout: time(self.timeout_ms),
+        }
+    }
+}
+
+impl SwitchFields {
+    pub(crate) fn of(value: Option<&SwitchValue>) -> Self {
+        value.map_or_else(Self::default, |value| Self {
+            id: value.id,
+            options: SwitchOptionsFields::of(&value.options),
+            topics: value.topics.clone(),
+            step: i8::try_from(value.step.index()).unwrap_or(i8::MAX),
+            took_ms: value.took.iter().copied().map(millis).collect(),
+            reason: value.reason.clone(),
+            warnings: value.warnings.clone(),
+            lacks_partitions: value.lacks_partitions,
+        })
+    }
+
+    /// `None` without a switch, or for a step of a later version.
+    pub(crate) fn into_value(self) -> Option<SwitchValue> {
+        let step = *SwitchStep::ALL.get(usize::try_from(self.step).ok()?)?;
+        let value = SwitchValue {
+            id: self.id,
+            options: self.options.into_options(),
+            topics: self.topics,
+            step,
+            took: self.took_ms.into_iter().map(time).collect(),
+            reason: self.reason,
+            warnings: self.warnings,
+            lacks_partitions: self.lacks_partitions,
+        };
+        (value.id > 0).then_some(value)
+    }
+}
