@@ -119,6 +119,7 @@ impl MirrorService {
         let options = StopOptions {
             seen_offset: seen_offset(request),
             dry_run: request.dry_run,
+            raise_epochs: request.raise_epochs,
             is_for_all: request
                 .patterns
                 .iter()

@@ -8,6 +8,7 @@ pub mod consumer_protocol;
 mod crc;
 pub mod empties;
 pub mod encode;
+pub mod epochs_record;
 pub mod error_code;
 pub mod frame;
 mod group_record;

@@ -8,6 +8,7 @@ use bytes::Bytes;
 use thiserror::Error;
 
 use super::bounded::{DecodeError, EncodeError, Reader, Writer};
+use super::epochs_record::LeaderEpochsFields;
 use super::group_record::{self, COMMITS, CONFIGS, INHERITED};
 use super::history_record::{HistoryFields, PartitionHistoryFields};
 use super::schema::{Field, Layout, wire_struct};
@@ -187,6 +188,8 @@ wire_struct! {
         11 => stop_adds: i8 [0..],
         /// The stop was for all topics of the mirror.
         12 => stopped_with_all: bool [0..],
+        /// The leader epochs of the source, and the progress of a stop that raises those of the copy.
+        60 => leader_epochs: LeaderEpochsFields [0..],
         /// The records in the rescue topic are not deleted or cut yet.
         4 => rescue_is_open: bool [0..],
         /// The number of partitions when the copy began; -1 if unknown.
@@ -398,6 +401,7 @@ fn encode_value(value: &StateValue) -> Result<Bytes, EncodeError> {
             recreating: value.recreating.unwrap_or_default(),
             write_denied: value.write_denied,
             last_round_made: value.last_round_made,
+            leader_epochs: (&value.leader_epochs).into(),
             rescue_topic: value.rescue_topic.clone(),
             stop_adds: match value.stop_adds {
                 None => 0,
@@ -570,6 +574,7 @@ fn decode_value(type_id: i16, bytes: Bytes) -> Result<StateValue, StateRecordErr
                 recreating: known(fields.recreating),
                 write_denied: fields.write_denied,
                 last_round_made: fields.last_round_made,
+                leader_epochs: fields.leader_epochs.into(),
                 rescue_topic: fields.rescue_topic,
                 stop_adds: match fields.stop_adds {
                     1 => Some(Addition::Partitions),
@@ -642,6 +647,8 @@ mod tests {
     use super::*;
     use crate::domain::access::acls::tests::rule;
     use crate::domain::failback::history::History;
+    use crate::domain::state_topic::values::{LeaderEpochs, Origin, Raise};
+    use crate::domain::types::BrokerId;
 
     fn key(index: i32) -> MirrorPartition {
         MirrorPartition {
@@ -707,6 +714,16 @@ mod tests {
                     stop_adds: Some(Addition::Topic),
                     stopped_with_all: true,
                     last_round_made: true,
+                    leader_epochs: LeaderEpochs {
+                        source: [LeaderEpoch(0), LeaderEpoch(7)].into(),
+                        raise: Raise::Due,
+                        origins: [Origin {
+                            partition: 1,
+                            leader: BrokerId(3),
+                            replicas: vec![BrokerId(2), BrokerId(3)],
+                        }]
+                        .into(),
+                    },
                     rescue_topic: Some("to.diverged.20261222T101500Z".into()),
                     rescue_is_open: true,
                     first_partitions: Some(3),

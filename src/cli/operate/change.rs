@@ -101,6 +101,8 @@ pub(super) struct TopicCommand<'a> {
     pub(super) selection: Selection,
     /// Only a start has these patterns.
     pub(super) exclude: &'a [String],
+    /// Only a stop raises leader epochs.
+    pub(super) raise_epochs: bool,
 }
 
 impl TopicCommand<'_> {
@@ -158,7 +160,8 @@ impl TopicCommand<'_> {
             Change::Pause => call!(PauseMirrorTopicsRequest: topics, state_validation_offset),
             Change::Resume => call!(ResumeMirrorTopicsRequest: topics, state_validation_offset),
             Change::Stop => {
-                call!(StopMirrorTopicsRequest: topics, state_validation_offset, patterns)
+                let raise_epochs = self.raise_epochs;
+                call!(StopMirrorTopicsRequest: topics, state_validation_offset, patterns, raise_epochs)
             }
             Change::Recover => call!(RecoverMirrorTopicsRequest: topics),
         };

@@ -121,6 +121,9 @@ pub struct StopArgs {
     /// Do not ask for confirmation
     #[arg(long, short)]
     pub yes: bool,
+    /// Raise the leader epochs above those of the source before the topics are writable, for consumers that keep running
+    #[arg(long)]
+    pub raise_epochs: bool,
     /// Limits on the loss of a failover.
     #[command(flatten)]
     pub limits: LimitArgs,
@@ -211,6 +214,7 @@ impl ChangeArgs {
             change,
             selection: Selection::new(&self.topics.topics, self.topics.all),
             exclude: &[],
+            raise_epochs: false,
         }
     }
 }
@@ -268,7 +272,8 @@ pub async fn resume_with(args: &ChangeArgs, flags: RemovalFlags) -> Result<bool,
 /// # Errors
 /// See [`OperateError`].
 pub async fn stop(args: &StopArgs) -> Result<bool, OperateError> {
-    let command = args.change.prepare(Change::Stop);
+    let mut command = args.change.prepare(Change::Stop);
+    command.raise_epochs = args.raise_epochs;
     let all_accepted = command.stop(args.yes).await?;
     if all_accepted && command.dry_run {
         command.check_forecast(&args.limits).await?;

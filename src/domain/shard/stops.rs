@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use super::{Draft, Refusal, TopicChange};
 use crate::domain::state_topic::state::DesiredState;
-use crate::domain::state_topic::values::{Addition, StateKey, TopicValue};
+use crate::domain::state_topic::values::{Addition, Raise, StateKey, TopicValue};
 
 /// The parts of a stop request that hold for each of its topics.
 #[derive(Clone, Copy, Debug)]
@@ -14,6 +14,8 @@ pub(crate) struct StopOptions {
     pub(crate) dry_run: bool,
     /// The request is for all topics of the mirror.
     pub(crate) is_for_all: bool,
+    /// Raises the leader epochs above those of the source before the topic is writable.
+    pub(crate) raise_epochs: bool,
 }
 
 impl Draft<'_> {
@@ -38,12 +40,15 @@ impl Draft<'_> {
             }
         };
         if !options.dry_run && old.desired != DesiredState::Stopped {
-            let new = TopicValue {
+            let mut new = TopicValue {
                 desired: DesiredState::Stopped,
                 stop_adds,
                 stopped_with_all: options.is_for_all,
                 ..old
             };
+            if options.raise_epochs {
+                new.leader_epochs.raise = Raise::Wanted;
+            }
             self.put_topic(mirror, topic, new);
         }
         Ok(())
@@ -98,6 +103,7 @@ mod tests {
         seen_offset: None,
         dry_run: false,
         is_for_all: false,
+        raise_epochs: false,
     };
 
     fn held() -> TopicValue {

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use super::{Draft, Refusal};
 use crate::domain::state_topic::state::DesiredState;
-use crate::domain::state_topic::values::{StateKey, StateValue, TopicValue};
+use crate::domain::state_topic::values::{Raise, StateKey, StateValue, TopicValue};
 use crate::domain::topics::desired::Wanted;
 use crate::domain::types::TopicId;
 
@@ -49,6 +49,7 @@ impl Draft<'_> {
         }
         self.update_topic(mirror, topic, |new| {
             new.desired = desired;
+            new.leader_epochs.raise = Raise::Off;
             (new.stop_adds, new.stopped_with_all) = (None, false);
         });
         Ok(true)
@@ -115,6 +116,7 @@ impl Draft<'_> {
             write_denied: old.is_some_and(|old| old.write_denied),
             rescue_topic: old.and_then(|old| old.rescue_topic.clone()),
             rescue_is_open: old.is_some_and(|old| old.rescue_is_open),
+            leader_epochs: old.map(|old| old.leader_epochs.clone()).unwrap_or_default(),
             destination_topic_id: old
                 .and_then(|old| old.recreating)
                 .unwrap_or(seen.destination_topic_id),

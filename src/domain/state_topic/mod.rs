@@ -1,6 +1,7 @@
 //! The content of the state topic. Must not know its encoding.
 
 pub(crate) mod group_records;
+pub(crate) mod leader_epochs;
 pub(crate) mod round;
 pub mod route;
 pub mod state;

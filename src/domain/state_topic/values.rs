@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use crate::domain::access::acls::AclRule;
 pub use crate::domain::state_topic::group_records::{GroupKey, GroupValue, OwnCommits};
+pub use crate::domain::state_topic::leader_epochs::{LeaderEpochs, Origin, Raise};
 use crate::domain::state_topic::round::History;
 use crate::domain::state_topic::state::{DesiredState, PartitionState};
 use crate::domain::types::{LeaderEpoch, TopicId, TopicPartition};
@@ -293,6 +294,8 @@ pub struct TopicValue {
     pub rescue_is_open: bool,
     /// The number of partitions when the mirror began to copy into this destination topic.
     pub first_partitions: Option<i32>,
+    /// The leader epochs of the source, and the progress of `stop --raise-epochs`.
+    pub leader_epochs: LeaderEpochs,
     /// The stop first copies what the source has added. No partition of the topic becomes STOPPED before.
     pub stop_adds: Option<Addition>,
     /// `stop --all` has stopped the topic, so the whole mirror has failed over.

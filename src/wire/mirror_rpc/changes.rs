@@ -12,6 +12,9 @@ use crate::wire::schema::{wire_api, wire_struct};
 /// The pattern that `--all` sends.
 pub(crate) const ALL_TOPICS: &str = ".*";
 
+/// The message of a topic whose stop raises its leader epochs. An older process skips the request's field, and sends no message.
+pub(crate) const RAISES_EPOCHS: &str = "the stop raises the leader epochs";
+
 wire_struct! {
     /// An element: the topics to start.
     pub struct StartMirrorTopic {
@@ -124,6 +127,8 @@ topic_call! {
     tagged {
         /// Regular expressions for the whole names of further topics to stop.
         0 => patterns: Vec<Arc<str>> [0..],
+        /// Ours: raise the leader epochs. The result of each topic confirms this with a message and no error.
+        1060 => raise_epochs: bool [0..],
     }
 }
 

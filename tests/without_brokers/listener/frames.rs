@@ -196,6 +196,7 @@ fn stop_mirror_topics() {
             mirror_name: "east".into(),
             topics: topics(&["orders", "x"]),
             patterns: names(&["p*"]),
+            raise_epochs: false,
             dry_run: true,
             state_validation_offset: -1,
         },

@@ -1,0 +1,48 @@
+//! The part of a topic's record that `stop --raise-epochs` needs. Must not decide how epochs rise: `domain::failover::epochs` does.
+
+use std::sync::Arc;
+
+use crate::domain::types::{BrokerId, LeaderEpoch};
+
+/// The leader epochs of a source topic, and the progress of a stop that raises those of the copy.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct LeaderEpochs {
+    /// The last known epochs of the source, by partition. Partitions behind the end have epoch 0.
+    pub source: Arc<[LeaderEpoch]>,
+    /// The progress of the stop.
+    pub raise: Raise,
+    /// The partitions whose replica order and leader truemirror must set back.
+    pub origins: Arc<[Origin]>,
+}
+
+/// The progress of a stop with `--raise-epochs`.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Raise {
+    /// The topic is not stopped, or its stop leaves the epochs as they are.
+    #[default]
+    Off,
+    /// The stop has begun. The last records may not be copied yet.
+    Wanted,
+    /// All partitions have their last records. The epochs rise now.
+    Due,
+    /// The epochs have risen as far as they could.
+    Done,
+}
+
+/// A partition of the destination before its elections.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Origin {
+    /// The partition's index.
+    pub partition: i32,
+    /// Its leader.
+    pub leader: BrokerId,
+    /// Its replicas, in their order.
+    pub replicas: Vec<BrokerId>,
+}
+
+impl LeaderEpochs {
+    /// True while the topic must not be given to its clients.
+    pub(crate) fn are_awaited(&self) -> bool {
+        matches!(self.raise, Raise::Wanted | Raise::Due)
+    }
+}

@@ -1,0 +1,69 @@
+//! The leader epochs in the record of a topic, as fields and back. Must not know the rest of the record.
+
+use super::schema::wire_struct;
+use crate::domain::state_topic::leader_epochs::{LeaderEpochs, Origin, Raise};
+use crate::domain::types::{BrokerId, LeaderEpoch};
+
+wire_struct! {
+    /// The fields of [`LeaderEpochs`].
+    pub struct LeaderEpochsFields {
+        /// The epochs of the source, by partition.
+        source: Vec<LeaderEpoch> [0..],
+        /// 0: off, 1: wanted, 2: due, 3: done.
+        raise: i8 [0..],
+        /// The partitions to set back.
+        origins: Vec<OriginFields> [0..],
+    }
+}
+
+wire_struct! {
+    /// The fields of [`Origin`].
+    pub struct OriginFields {
+        /// The partition's index.
+        partition: i32 [0..],
+        /// Its leader.
+        leader: BrokerId [0..] = BrokerId(-1),
+        /// Its replicas, in their order.
+        replicas: Vec<BrokerId> [0..],
+    }
+}
+
+impl From<&LeaderEpochs> for LeaderEpochsFields {
+    fn from(value: &LeaderEpochs) -> Self {
+        let origins = value.origins.iter().map(|one| OriginFields {
+            partition: one.partition,
+            leader: one.leader,
+            replicas: one.replicas.clone(),
+        });
+        Self {
+            source: value.source.to_vec(),
+            raise: match value.raise {
+                Raise::Off => 0,
+                Raise::Wanted => 1,
+                Raise::Due => 2,
+                Raise::Done => 3,
+            },
+            origins: origins.collect(),
+        }
+    }
+}
+
+impl From<LeaderEpochsFields> for LeaderEpochs {
+    fn from(fields: LeaderEpochsFields) -> Self {
+        let origins = fields.origins.into_iter().map(|one| Origin {
+            partition: one.partition,
+            leader: one.leader,
+            replicas: one.replicas,
+        });
+        Self {
+            source: fields.source.into(),
+            raise: match fields.raise {
+                1 => Raise::Wanted,
+                2 => Raise::Due,
+                3 => Raise::Done,
+                _ => Raise::Off,
+            },
+            origins: origins.collect(),
+        }
+    }
+}
