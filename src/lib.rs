@@ -51,6 +51,7 @@
 //! |---|---|
 //! | An open transaction is held back | `mirror/fetch/transactions.rs` |
 //! | A stop finds the source dead | `mirror/stop/source_liveness.rs` |
+//! | A stop writes a control record, or none | `domain/partition/late.rs`; `mirror/ownership.rs` holds back the appends of a former owner |
 //! | A stop copies new partitions first | `domain/failover/additions.rs` |
 //! | A topic is created | `sync/topics/create.rs` |
 //! | A group offset is committed | `sync/groups/commit.rs`; `sync/groups/inherited.rs` moves groups back after a truncation |

@@ -82,14 +82,18 @@ impl Pair<'_> {
         topics
     }
 
-    /// True if the source has offsets that its stopped copy did not get, with or without records. The copy ends with the control record of
-    /// the stop.
+    /// True if the source has offsets that its stopped copy did not get, with or without records. If the copy does not end with a record, its
+    /// last offset may be the control record of the stop.
     pub(super) fn lacks_offsets(&self) -> bool {
         let ends = self.source_ends();
         let mut copy = self.copy.state();
         ends.iter().any(|(one, end)| {
             let found = copy.partition(&one.topic, one.partition);
-            *end >= found.map_or(0, |found| found.log.end()).max(1)
+            let copied = found.map_or(0, |found| {
+                let (last, log_end) = (found.log.committed().pop(), found.log.end());
+                log_end - i64::from(last.is_none_or(|last| last.offset + 1 < log_end))
+            });
+            *end > copied.max(0)
         })
     }
 

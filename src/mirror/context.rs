@@ -9,7 +9,7 @@ use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use super::ownership::Ownership;
+use super::ownership::{Members, Ownership};
 use crate::config;
 use crate::coordinator::Handle;
 use crate::domain::status::MirrorStatus;
@@ -71,6 +71,7 @@ pub(crate) struct Context {
     pub(crate) parts: MirrorParts,
     pub(crate) topics: Arc<TopicSet>,
     pub(crate) ownership: Ownership,
+    pub(crate) members: Members,
     /// How long the destination remembers producers. No partition starts before it is known.
     pub(crate) producer_expiration: Option<Duration>,
     pub(crate) started_at: Instant,
@@ -84,6 +85,7 @@ impl Context {
             name: parts.config.name.as_str().into(),
             topics: Arc::default(),
             ownership: Ownership::new(parts.group.clone()),
+            members: Members::default(),
             producer_expiration: None,
             started_at: Instant::now(),
             is_ending: false,

@@ -193,6 +193,7 @@ impl Mirror {
 
     /// Does everything that needs no waiting.
     fn work(&mut self) {
+        self.notice_freeze();
         loop {
             while let Some((tag, effect)) = self.effects.next_machine_effect() {
                 if self.partitions.current(tag).is_some() {
@@ -222,10 +223,17 @@ impl Mirror {
         }
     }
 
+    fn notice_freeze(&mut self) {
+        if self.effects.was_frozen() {
+            self.cx.ownership.note_freeze();
+        }
+    }
+
     /// Takes the current topics and the current membership.
     fn assign(&mut self) {
         self.cx.topics = Arc::clone(&self.cx.parts.topics.borrow_and_update());
         let membership = Arc::clone(&self.changes.membership.borrow_and_update());
+        self.cx.members.update(&membership);
         if self.cx.ownership.renew(&membership) {
             self.partitions.reset();
         }
@@ -483,6 +491,7 @@ impl Mirror {
     // ---- timers
 
     fn fire_timers(&mut self) {
+        self.notice_freeze();
         let now = Instant::now();
         while let Some(timer) = self.effects.next_due_timer(now) {
             self.fire(timer, now);
@@ -574,6 +583,8 @@ impl Mirror {
         });
         // Memory may have been freed without a response, or a partition given up.
         self.fetchers.wake_all();
+        // The lease may have returned.
+        self.appenders.wake_waiting();
         self.reads.read_watermarks(partitions, keys, cx, effects);
         retention::trim(partitions, keys, cx, effects);
         self.open_transactions

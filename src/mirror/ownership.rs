@@ -1,10 +1,14 @@
-//! The right to write a state, and to send a write that no broker can refuse as outdated: fillers, or the removal of records. Must not send
-//! it.
+//! The right to write a state, to append, and to send a write that no broker can refuse as outdated: fillers, or the removal of records.
+//! Must not send it.
 
 use std::sync::{Arc, Weak};
+use std::time::Duration;
 
+use tokio::time::Instant;
+
+use crate::domain::partition::LEASE_GRACE;
 use crate::domain::types::TopicPartition;
-use crate::kafka::group::{GroupHandle, Membership};
+use crate::kafka::group::{GroupHandle, Membership, boot_time};
 
 /// The time in the group for which a mirror's knowledge of its partitions holds. It ends when the process may have missed a generation,
 /// because another process may have owned the partitions then.
@@ -13,12 +17,68 @@ pub(crate) struct Ownership {
     group: GroupHandle,
     /// [`Membership::gaps`] during this time.
     gaps: u64,
+    /// The last contact with the group before the process was last frozen.
+    frozen_after: Option<Duration>,
+}
+
+/// The batches that a process may send. A stop leaves no control record that would refuse the batches of a former owner.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum AppendRight {
+    /// The process has the lease.
+    All,
+    /// The group coordinator is away. A partition may continue its own appends, batch by batch.
+    Continue,
+    Nothing,
+}
+
+/// Notices when a process vanishes from the group.
+#[derive(Debug, Default)]
+pub(crate) struct Members {
+    last: Arc<Membership>,
+    lost_at: Option<Instant>,
+}
+
+impl Members {
+    pub(crate) fn update(&mut self, membership: &Arc<Membership>) {
+        let stays = |id: &Arc<str>| membership.members.iter().any(|one| one.sidecar_id == *id);
+        if !self.last.members.iter().all(|one| stays(&one.sidecar_id)) {
+            self.lost_at = Some(Instant::now());
+        }
+        self.last = Arc::clone(membership);
+    }
+
+    pub(crate) fn lost_at(&self) -> Option<Instant> {
+        self.lost_at
+    }
 }
 
 impl Ownership {
     pub(crate) fn new(group: GroupHandle) -> Self {
         let gaps = group.membership().borrow().gaps;
-        Self { group, gaps }
+        Self {
+            group,
+            gaps,
+            frozen_after: None,
+        }
+    }
+
+    /// The process has stood still, so it may have missed a stop.
+    pub(crate) fn note_freeze(&mut self) {
+        self.frozen_after = self.group.lease().last_contact();
+    }
+
+    pub(crate) fn append_right(&self) -> AppendRight {
+        let lease = self.group.lease();
+        // Keep this order: the membership shows a gap before the lease returns.
+        let (has_lease, contact) = (lease.may_decide(), lease.last_contact());
+        let is_in_grace = contact != self.frozen_after
+            && contact
+                .is_some_and(|at| boot_time().saturating_sub(at) < lease.limit() + LEASE_GRACE);
+        match self.group.membership().borrow().gaps == self.gaps {
+            true if has_lease => AppendRight::All,
+            true if is_in_grace => AppendRight::Continue,
+            _ => AppendRight::Nothing,
+        }
     }
 
     /// True while this process has the lease, and has owned the partition without a break.

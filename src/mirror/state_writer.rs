@@ -13,8 +13,9 @@ use super::keys::PartitionKey;
 use super::partition::{Partition, Partitions};
 use super::response::Response;
 use crate::coordinator::{Unavailable, WriteResponse};
-use crate::domain::partition::Event;
+use crate::domain::partition::{Event, LateRequests};
 use crate::domain::shard::PartitionWrite;
+use crate::domain::state_topic::state::PartitionState;
 use crate::domain::state_topic::values::PartitionValue;
 
 /// The pause before a failed request is repeated.
@@ -86,6 +87,9 @@ impl StateWriter {
         match response {
             Ok(Ok(state_epoch)) => {
                 partition.recorded_mut().accepted(&write, state_epoch);
+                if write.state == Some(PartitionState::LogTruncation) {
+                    *partition.late_mut() = LateRequests::of_first_owner();
+                }
                 self.wake(partition.key());
                 partition.on(Event::Written, cx, effects);
             }

@@ -55,6 +55,7 @@ impl Subject<'_> {
                 None => Verdict::Same,
             },
             Alignment::Unavailable(message) => Verdict::Unknown(of(&message)),
+            Alignment::InUse { reason, .. } => Verdict::Differs(of(&reason)),
             Alignment::Stop(failure) => match failure.diverged_at() {
                 Some(_) => Verdict::Differs(of(&failure)),
                 None => Verdict::Fails(of(&failure)),

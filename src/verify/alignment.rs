@@ -1,6 +1,7 @@
 //! Compares both logs below the destination's end, before anything is appended there. Must not append, and must not decide anything that
 //! both logs do not show.
 
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -20,6 +21,7 @@ use crate::kafka::cluster::{Cluster, Lane, Side};
 use crate::kafka::comparer::Comparer;
 use crate::kafka::offsets::{ListedOffset, OffsetKind, PartitionError, list_offsets};
 use crate::kafka::reader::{ReadError, ReadOptions, VisibleReader};
+use crate::kafka::record_format::differing_parts;
 use crate::kafka::tail::{proof_start, tail};
 use crate::wire::empties::is_empty;
 
@@ -59,6 +61,8 @@ pub(crate) enum Alignment {
     Equal(Agreed),
     /// The destination differs.
     Stop(AlignFailure),
+    /// The partition ends at `offset` as it was stopped, but clients use another partition of the topic.
+    InUse { offset: i64, reason: String },
     /// One side could not be read.
     Unavailable(String),
 }
@@ -85,6 +89,10 @@ pub(crate) struct Agreed {
 /// Why two logs are not known to agree.
 enum AlignError {
     Differs(AlignFailure),
+    InUse {
+        offset: i64,
+        reason: String,
+    },
     /// One side could not be read.
     Unreadable(String),
 }
@@ -105,6 +113,7 @@ pub(crate) async fn align(request: Request) -> Alignment {
     match request.compare().await {
         Ok(agreed) => Alignment::Equal(agreed),
         Err(AlignError::Differs(failure)) => Alignment::Stop(failure),
+        Err(AlignError::InUse { offset, reason }) => Alignment::InUse { offset, reason },
         Err(Unreadable(message)) => Alignment::Unavailable(message),
     }
 }
@@ -141,7 +150,9 @@ impl Request {
         let ends = self.ends().await?;
         let (source_end, end) = (ends.source_log_end_offset, ends.destination_log_end_offset);
         if end <= source_end || !self.is_ahead_by_stop(&ends).await? {
-            return self.compare_ends(ends, leader_epoch).await;
+            let agreed = self.compare_ends(ends, leader_epoch).await?;
+            Box::pin(self.ensure_topic_is_unused()).await?;
+            return Ok(agreed);
         }
         if !self.stops && !self.may_wait_behind_stop().await? {
             return Err(AlignError::Differs(AlignFailure::AheadByStop {
@@ -191,26 +202,84 @@ impl Request {
     /// True if the mirror goes on until the source gets a record at the offset of the stop's control record. It does not if clients have
     /// written to another partition since the stop: the topic is theirs, and must keep its configs.
     async fn may_wait_behind_stop(&self) -> Result<bool, AlignError> {
-        let Some(stopped) = &self.stopped_ends else {
-            return Ok(false);
-        };
+        Ok(self.stopped_ends.is_some() && self.written_since_stop().await?.is_empty())
+    }
+
+    /// Refuses a partition that ends as it was stopped, if clients have written records to another partition that the source lacks. The
+    /// topic is theirs, and must keep its configs.
+    async fn ensure_topic_is_unused(&self) -> Result<(), AlignError> {
+        let offset = self.destination_log_end_offset;
+        if self.stops || self.shared.stopped_end() != Some(offset) {
+            return Ok(());
+        }
+        for (name, written) in self.written_since_stop().await? {
+            if name != self.partition && self.source_lacks(&name, written).await? {
+                let reason = format!(
+                    "the destination is ahead: clients have written to partition {} of the topic since the stop",
+                    name.partition
+                );
+                return Err(AlignError::InUse { offset, reason });
+            }
+        }
+        Ok(())
+    }
+
+    /// The offsets that clients have written to the topic's partitions since the stop.
+    async fn written_since_stop(&self) -> Result<Vec<(TopicPartition, Range<i64>)>, AlignError> {
+        let stopped = self.stopped_ends.as_deref().unwrap_or_default();
+        let mut written = Vec::new();
+        if stopped.is_empty() {
+            return Ok(written);
+        }
         let at = |index| TopicPartition::new(&self.partition.topic, index);
         let names: Vec<_> = stopped.iter().map(|(index, _)| at(*index)).collect();
         let mut found = read_ends(&self.destination, &names, &self.verify_options()).await;
-        for (name, (_, stopped_end)) in names.iter().zip(stopped) {
-            let Some(ends) = found.remove(name).transpose().map_err(Unreadable)? else {
+        for (name, (_, stopped_end)) in names.into_iter().zip(stopped) {
+            let Some(ends) = found.remove(&name).transpose().map_err(Unreadable)? else {
                 continue;
             };
             let offset = ends.log_start.max(*stopped_end);
             if offset < ends.high_watermark {
                 let topic_id = self.destination_topic_id;
-                let writer = writer_at(&self.destination, name, topic_id, offset).await?;
+                let writer = writer_at(&self.destination, &name, topic_id, offset).await?;
                 if !writer.is_some_and(is_of_truemirror) {
-                    return Ok(false);
+                    written.push((name, offset..ends.high_watermark));
                 }
             }
         }
-        Ok(true)
+        Ok(written)
+    }
+
+    /// True if the source ends within these offsets of the destination, or has another record at the first offset. A way back may have
+    /// copied them without a history that this mirror can read.
+    async fn source_lacks(
+        &self,
+        name: &TopicPartition,
+        written: Range<i64>,
+    ) -> Result<bool, AlignError> {
+        let names = std::slice::from_ref(name);
+        let mut found = read_ends(&self.source, names, &self.verify_options()).await;
+        let ends = found.remove(name).transpose().map_err(Unreadable)?;
+        let Some(ends) = ends.filter(|ends| ends.high_watermark >= written.end) else {
+            return Ok(true);
+        };
+        if written.start < ends.log_start {
+            return Ok(false);
+        }
+        let reader = |cluster: &Cluster, topic_id| {
+            let first = written.start..written.start.saturating_add(1);
+            let options = self.options(false);
+            VisibleReader::new(cluster.clone(), name.clone(), topic_id, first, options)
+        };
+        let mut source = reader(&self.source, self.source_topic_id);
+        let mut destination = reader(&self.destination, self.destination_topic_id);
+        let theirs = source.next().await?.map(|batch| batch.records);
+        let ours = destination.next().await?.map(|batch| batch.records);
+        let (theirs, ours) = (theirs.unwrap_or_default(), ours.unwrap_or_default());
+        Ok(theirs
+            .first()
+            .zip(ours.first())
+            .is_some_and(|(a, b)| a.offset == b.offset && differing_parts(a, b).is_some()))
     }
 
     async fn compare_ends(

@@ -18,6 +18,7 @@ use super::daemon::{Daemon, config};
 use super::ends::{ends, wait_for_same_end};
 use super::kafka::{KafkaCluster, REQUEST_TIMED_OUT};
 use super::operate::done;
+use super::process::free_port;
 use super::producer::{Producer, ProducerOptions, TestRecord};
 use super::status::{count, is_in, partitions};
 use super::{client, poll_until};
@@ -133,6 +134,33 @@ pub async fn stop_and_time(daemon: &mut Daemon, topic: &str, count: usize) -> Du
         .wait_until(&what, |status| stopped(status) == count)
         .await;
     asked.elapsed()
+}
+
+/// Restarts the daemon with a source address at which nothing listens, and returns this address. The new process cannot tell how far the
+/// old process has sent records, so a stop writes its control record.
+pub async fn restart_without_source(daemon: &mut Daemon, source: &KafkaCluster) -> String {
+    let dead = format!("127.0.0.1:{}", free_port());
+    end(daemon).await;
+    reconfigure(daemon, &source.bootstrap(), &dead);
+    daemon.start_again();
+    daemon.wait_logged(&["cluster cannot be reached"]).await;
+    dead
+}
+
+/// Stops a copied topic of one partition so that it ends with a control record, as after every stop of a released version.
+pub async fn stop_with_control_record(
+    daemon: &mut Daemon,
+    (source, destination): (&KafkaCluster, &KafkaCluster),
+    topic: &str,
+) {
+    let copied = end_of(destination, topic).await;
+    let dead = restart_without_source(daemon, source).await;
+    stop_and_time(daemon, topic, 1).await;
+    assert_eq!(end_of(destination, topic).await, copied + 1);
+    end(daemon).await;
+    reconfigure(daemon, &dead, &source.bootstrap());
+    daemon.start_again();
+    wait_in(daemon, topic, 0, "STOPPED").await;
 }
 
 /// Gives a topic so many partitions, and waits until all of them are led.

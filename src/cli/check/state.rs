@@ -21,7 +21,7 @@ const SEE_LOG: &str = "look at the destination broker's log";
 
 /// The effect of a missing right to write control records.
 const WITHOUT: &str = "truemirror cannot mirror topics with transactions, compacted topics and gaps (a partition becomes FAILED at the \
-                       first offset that needs a control record), and stop cannot fence late appends: it waits for \
+                       first offset that needs a control record), and a stop that must fence late appends waits for \
                        group.session_timeout instead and logs fenced=false";
 
 /// Checks the state topic, or its creation.

@@ -60,6 +60,20 @@ impl AppendMachine {
         self.fill(self.cursor.saturating_add(1), true)
     }
 
+    /// Checks that the log ends at the cursor and is replicated, and reports the cursor as acknowledged. Writes nothing. If the log ends
+    /// elsewhere, the machine resumes. Returns `None` if a batch is in flight, or the machine is not ready.
+    pub(crate) fn check_end(&mut self) -> Effect {
+        if self.phase != Phase::Ready || !self.in_flight.is_empty() {
+            return Effect::None;
+        }
+        self.phase = Phase::Filling {
+            hole_end: self.cursor,
+            step: FillStep::Checking { silent: true },
+            ends: false,
+        };
+        Effect::ReadEnd
+    }
+
     /// Ends the filling of a hole early. Fillers in flight are still counted, and reported as acknowledged, even if there are none.
     pub fn end_fill(&mut self) {
         if let Phase::Filling { ends, .. } = &mut self.phase {
@@ -167,6 +181,9 @@ impl AppendMachine {
                 let pause = self.doubled_pause(self.attempts);
                 self.attempts = self.attempts.saturating_add(1);
                 self.check_after(pause, hole_end)
+            }
+            FillStep::Checking { .. } if hole_end <= found => {
+                self.filled_up_to(found, hole_end, ends)
             }
             FillStep::Checking { .. } if self.fenced => self.send_fillers(hole_end),
             FillStep::Checking { silent: true } => {

@@ -240,6 +240,16 @@ impl AppendMachine {
         !alone && self.in_flight.len() < self.config.max_in_flight
     }
 
+    /// True if the broker knows our producer, and does not forget it soon. It then refuses every batch that does not follow.
+    pub(crate) fn is_producer_known(&self, now_ms: i64) -> bool {
+        self.known && !self.is_old(self.last_timestamp, now_ms)
+    }
+
+    /// True if the next batch goes alone and follows an append of this machine. The broker refuses it if another process has appended since.
+    pub(crate) fn continues_own_append(&self, now_ms: i64) -> bool {
+        self.confirmed && self.in_flight.is_empty() && self.is_producer_known(now_ms)
+    }
+
     /// Takes a batch that [`AppendMachine::admits`] allows, and returns how to send it.
     ///
     /// # Errors

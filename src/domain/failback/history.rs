@@ -7,6 +7,8 @@
 //!  log start        written_from              copied_end     log_end
 //!      │ there before   │ written by the mirror    │ control records │ written by clients after the stop
 //! ```
+//!
+//! Most stops write no control record, so `copied_end` equals `log_end`.
 
 use crate::domain::failback::recreate::OnDivergence;
 use crate::domain::records::align::Shared;
@@ -86,7 +88,7 @@ impl Shared {
     }
 
     /// True if the newest round copied the destination to the source, and was stopped before `offset`. The source's cleaner may have
-    /// removed the control record of this stop.
+    /// removed the control record of this stop, or the first records of its clients.
     pub(crate) fn is_behind_reverse_stop(self, offset: i64) -> bool {
         let fact = self.fact.filter(|_| self.from_destination);
         let log_end = fact.and_then(|fact| fact.history.log_end);

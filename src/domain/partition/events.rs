@@ -137,7 +137,7 @@ pub(crate) enum Effect<T> {
     ReadUndecided(Range<i64>),
     /// Fetch again from the end of the copy.
     DropQueue,
-    /// Write the fence.
+    /// Write the fence if a request can still land, or else check the end of the log.
     Fence,
     /// Write STOPPED with the end of the destination's log.
     WriteStopped(i64),

@@ -133,6 +133,10 @@ impl<T: TimePoint> Lifecycle<T> {
                 self.attempts = 0;
                 if let Some(stop) = state.stop_mut() {
                     stop.acknowledged(end);
+                    // The report about the last records can come late, while the machine checks the log or writes the fence.
+                    if now.machine.cursor() == Some(end) {
+                        stop.checked(end);
+                    }
                 }
                 if recorded.retry_attempt != 0
                     && now.recorded.is_settled_at(PartitionState::Mirroring)

@@ -13,6 +13,7 @@
 mod beginning;
 mod events;
 mod failure;
+mod late;
 mod lifecycle;
 mod logs;
 mod progress;
@@ -27,6 +28,7 @@ mod waits;
 pub use beginning::{Beginning, Prefix};
 pub(crate) use events::{Effect, Event, FailureReport, Now, Report, Shortfall};
 pub use failure::{Cause, Failure, Recovery};
+pub(crate) use late::{LEASE_GRACE, LateRequests, LogAtStop};
 pub(crate) use lifecycle::Lifecycle;
 pub use logs::{Logs, SourceEnds};
 pub(crate) use progress::{Motion, Progress};

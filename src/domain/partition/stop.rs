@@ -1,6 +1,7 @@
 //! The way of a partition to STOPPED: the last records, the last responses, the fence and its replication. Must not do the tasks.
 //!
-//! The fence is a control record behind which the broker refuses late appends.
+//! The fence is a control record behind which the broker refuses late appends. If no append can be late (`late.rs`), the step `Fence`
+//! writes nothing, and only checks where the log ends.
 //!
 //! ```text
 //! CatchUp ──► AskUndecided ──► CatchUp ──► Drain ──► Fence ──► Replicate ──► End
@@ -38,7 +39,7 @@ pub enum Stop<T> {
     },
     /// Nothing more is fetched or sent, and the last responses are awaited.
     Drain,
-    /// The fence is being written.
+    /// The fence is being written, or the end of the log is being checked.
     Fence {
         /// Its offset; `None` until the end of the destination's log is known.
         offset: Option<i64>,
@@ -133,13 +134,13 @@ pub enum Task {
     GiveUp,
     /// Ask the destination where its log ends. The source does not matter any more.
     LookAnew,
-    /// Write the fence.
+    /// Write the fence if a request can still land, or else check the end of the log.
     Fence,
     /// The partition is stopped. Report it.
     Report {
         /// The end of the destination's log, exclusive.
         end: i64,
-        /// True if the broker refuses late appends.
+        /// True if no late append can land.
         fenced: bool,
     },
     /// Write STOPPED.
@@ -307,6 +308,13 @@ impl<T: TimePoint> Stop<T> {
         } = self
             && *offset < end
         {
+            *self = Self::Replicate { end };
+        }
+    }
+
+    /// The append machine has finished all its work at `end`. If the fence has this offset, the machine has only checked the log.
+    pub(crate) fn checked(&mut self, end: i64) {
+        if *self == (Self::Fence { offset: Some(end) }) {
             *self = Self::Replicate { end };
         }
     }
@@ -517,6 +525,17 @@ mod tests {
             inputs.now += Duration::from_secs(1);
             assert_eq!(stop.next(&inputs), wanted);
         }
+    }
+
+    #[test]
+    fn a_stop_without_a_control_record_ends_at_the_checked_offset() {
+        let mut stop = Stop::Drain;
+        assert_eq!(stop.next(&quiet()), Task::Fence);
+        stop.checked(9);
+        assert_eq!(stop.next(&quiet()), Task::Wait);
+        stop.checked(10);
+        let (end, fenced) = (10, true);
+        assert_eq!(stop.next(&quiet()), Task::Report { end, fenced });
     }
 
     #[test]

@@ -38,8 +38,8 @@ impl Lease {
         }
     }
 
-    /// True while this process may decide: fill, trim, stop, change states. Check it right before each such act. Copying records
-    /// needs no lease: the sequence numbers make it safe.
+    /// True while this process may decide: fill, trim, stop, change states. Check it right before each such act. A partition
+    /// continues its own appends for a while without it: the sequence numbers make that safe.
     pub fn may_decide(&self) -> bool {
         !self.remaining().is_zero()
     }

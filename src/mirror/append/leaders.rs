@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use tokio::time::Instant;
 use tracing::debug;
 
 use crate::domain::append::{AppendMachine, Response, ResumeCause};
@@ -35,6 +36,7 @@ pub(crate) fn follow_leaders(partitions: &mut Partitions, cx: &Context, effects:
 /// A deposed leader does not respond. The batches that were sent to it have an unknown outcome.
 pub(crate) fn give_up_responses(partition: &mut Partition, effects: &mut Effects) {
     for first_offset in partition.machine().unanswered() {
+        partition.late_mut().batch_lost(Instant::now());
         partition.drive(effects, |machine| {
             machine.answered(first_offset, Response::Lost)
         });

@@ -5,6 +5,8 @@ use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
+use tokio::time::Instant;
+
 use crate::domain::append::FillResponse;
 use crate::domain::types::{ProducerEpoch, ProducerId, TopicPartition};
 use crate::kafka::cluster::{Cluster, Lane};
@@ -62,6 +64,8 @@ impl Markers {
         let Some(broker) = partition.destination().broker() else {
             return partition.drive(effects, |machine| machine.filled(FillResponse::Lost));
         };
+        let end = partition.machine().acknowledged_end().saturating_add(count);
+        partition.late_mut().sent(end, Instant::now());
         let lane = MarkerLane {
             broker,
             is_wide: count > FEW,
@@ -120,6 +124,11 @@ impl Markers {
     ) {
         self.lanes.entry(lane).or_default().in_flight = false;
         for (tag, response) in responses {
+            if response == FillResponse::Lost
+                && let Some(partition) = partitions.get_mut(tag.key)
+            {
+                partition.late_mut().filler_lost(Instant::now());
+            }
             if let Some(partition) = partitions.current(tag) {
                 partition.drive(effects, |machine| machine.filled(response));
             }

@@ -15,6 +15,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use rustc_hash::FxHashMap;
+use tokio::time::Instant;
 
 pub(super) use self::errors::{failed, foreign_writer_read};
 use self::lane::ProduceLane;
@@ -64,6 +65,12 @@ impl Appenders {
 
     pub(super) fn wake(&mut self, key: LaneKey) {
         self.due.insert(key);
+    }
+
+    /// Wakes the lanes in which partitions wait.
+    pub(super) fn wake_waiting(&mut self) {
+        let waiting = self.lanes.iter().filter(|(_, lane)| !lane.is_empty());
+        self.due.extend(waiting.map(|(key, _)| *key));
     }
 
     pub(super) fn end_rate_limit(&mut self) {
@@ -189,7 +196,8 @@ impl Appenders {
                     cx.parts.destination.request_refresh();
                 }
                 Response::Appended { repeated: true, .. } => metrics.duplicate_answers.inc(),
-                Response::Appended { .. } | Response::Lost => {}
+                Response::Lost => partition.late_mut().batch_lost(Instant::now()),
+                Response::Appended { .. } => {}
             }
             let effect = partition
                 .drive_now(|machine| machine.answered(sent.first_offset, outcome.response));

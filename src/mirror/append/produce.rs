@@ -54,6 +54,7 @@ pub(super) fn draft(
     let (broker, now_ms) = (lane.key().broker, (cx.parts.wall_clock_ms)());
     let backlog_bytes = request_bytes.min(lane.back_off().request_bytes(cx));
     let (mut draft, mut again) = (Draft::default(), Vec::new());
+    let right = cx.ownership.append_right();
     loop {
         let is_backlog = lane.listed().is_empty();
         let limit = if is_backlog {
@@ -93,6 +94,10 @@ pub(super) fn draft(
         let Some(span) = admitted(partition) else {
             continue;
         };
+        if !partition.may_send(right, now_ms) {
+            again.push(key);
+            continue;
+        }
         let span = join_next(partition, memory, broker, limit - drafted).unwrap_or(span);
         // The first hole waits for the high watermark in any case.
         let replicated = cx.parts.config.append.acks == Acks::All

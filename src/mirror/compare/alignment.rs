@@ -166,6 +166,10 @@ fn evaluate(
                 "{failure}, or the new leader at the source does not know yet that the source removed these records"
             )
         }
+        Alignment::InUse { offset, reason } => {
+            let offset = Some(offset);
+            return Comparison::Differs { reason, offset };
+        }
         Alignment::Unavailable(cause) => cause,
     };
     let name = partition.name();

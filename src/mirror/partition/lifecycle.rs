@@ -8,7 +8,7 @@ use super::{Partition, append_config};
 use crate::domain::append::{AppendMachine, ResumeCause};
 use crate::domain::failback::recreate::begins_anew;
 use crate::domain::partition::{
-    Cause, Effect, Event, FailureReport, Now, Recovery, Report, write_state,
+    Cause, Effect, Event, FailureReport, LogAtStop, Now, Recovery, Report, write_state,
 };
 use crate::domain::shard::PartitionWrite;
 use crate::domain::state_topic::state::PartitionState;
@@ -18,6 +18,9 @@ use crate::mirror::effects::{Effects, Step, Timer};
 
 impl Partition {
     pub(crate) fn on(&mut self, event: Event<Instant>, cx: &Context, effects: &mut Effects) {
+        if let Some(ends) = self.logs.source_ends {
+            self.late.source_ends_at(ends.high_watermark);
+        }
         let now = Now {
             time: Instant::now(),
             mirror: &cx.name,
@@ -87,6 +90,7 @@ impl Partition {
     pub(crate) fn acknowledged(&mut self, end_offset: i64, cx: &Context, effects: &mut Effects) {
         let counted = self.queue.acknowledge(end_offset);
         self.note_end(end_offset);
+        self.late.acknowledged(end_offset);
         self.on(Event::Acknowledged(end_offset), cx, effects);
         effects.step(self.key(), Step::Advance);
         self.metrics.offsets_filled.inc_by(counted.filled);
@@ -106,6 +110,7 @@ impl Partition {
 
     /// The source has named its high watermark during a stop.
     pub(crate) fn count_left_behind(&mut self, source_end: i64) {
+        self.late.source_ends_at(source_end);
         if let Some(left) = &mut self.left_behind {
             left.set_source_end(source_end);
         }
@@ -167,7 +172,7 @@ impl Partition {
             Effect::Fence => {
                 self.warn_of_missing(self.machine.acknowledged_end(), cx);
                 self.drop_queue();
-                self.drive(effects, AppendMachine::fence);
+                self.fence(cx, effects);
             }
             Effect::WriteStopped(end) => {
                 let write = PartitionWrite {
@@ -181,6 +186,22 @@ impl Partition {
             }
             Effect::Report(report) => self.report(report, cx, effects),
         }
+    }
+
+    /// Writes the control record of a stop only if a request can still land. Some clients show a control record as a message.
+    fn fence(&mut self, cx: &Context, effects: &mut Effects) {
+        let log = LogAtStop {
+            now: Instant::now(),
+            end: self.machine.acknowledged_end(),
+            is_producer_known: self.machine.is_producer_known((cx.parts.wall_clock_ms)()),
+            member_lost_at: cx.members.lost_at(),
+        };
+        if !self.late.can_land(&log) {
+            return self.drive(effects, AppendMachine::check_end);
+        }
+        let (topic, partition) = (&self.name.topic, self.name.partition);
+        info!(mirror = %cx.name, %topic, partition, offset = log.end, "an earlier request can still arrive, so the stop writes a control record");
+        self.drive(effects, AppendMachine::fence);
     }
 
     fn write(&mut self, mut write: PartitionWrite, cx: &Context, effects: &mut Effects) {

@@ -26,13 +26,13 @@ pub(crate) use self::table::Partitions;
 use super::context::Context;
 use super::effects::Effects;
 use super::keys::{LaneKey, PartitionKey, Tag};
-use super::ownership::{Permit, Permits};
+use super::ownership::{AppendRight, Permit, Permits};
 use crate::domain::append::{
     AppendConfig, AppendMachine, Effect, PRODUCER_EXPIRATION, Send, Span, producer_id,
 };
 use crate::domain::failback::history::OwnRound;
 use crate::domain::partition::{
-    Lifecycle, Logs, Motion, Progress, Recorded, State, Trim, Undecided,
+    LateRequests, Lifecycle, Logs, Motion, Progress, Recorded, State, Trim, Undecided,
 };
 use crate::domain::state_topic::state::PartitionState;
 use crate::domain::state_topic::values::MirrorPartition;
@@ -63,6 +63,7 @@ pub(crate) struct Partition {
     queue: Queue,
     logs: Logs,
     own: OwnRound,
+    late: LateRequests<Instant>,
     /// The end of the source's log, while the destination is ahead by the control records of a stop. The source's next batch ends the wait.
     source_ends_at: Option<i64>,
     up_to_date: UpToDate<Instant>,
@@ -109,6 +110,7 @@ impl Partition {
             queue: Queue::new(LeaderEpoch::NONE),
             logs: Logs::default(),
             own: OwnRound::default(),
+            late: LateRequests::of_next_owner(Instant::now()),
             source_ends_at: None,
             up_to_date: UpToDate::new(Instant::now()),
             progress: Progress::new(Instant::now()),
@@ -217,6 +219,10 @@ impl Partition {
         &mut self.logs
     }
 
+    pub(crate) fn late_mut(&mut self) -> &mut LateRequests<Instant> {
+        &mut self.late
+    }
+
     pub(crate) fn source_ends_at(&self) -> Option<i64> {
         self.source_ends_at
     }
@@ -256,10 +262,12 @@ impl Partition {
         replicated: bool,
         now_ms: i64,
     ) -> Result<Send, Effect> {
-        match replicated {
+        let send = match replicated {
             true => self.machine.append_replicated(span, now_ms),
             false => self.machine.append(span, now_ms),
-        }
+        }?;
+        self.late.sent(span.end_offset, Instant::now());
+        Ok(send)
     }
 
     /// Replaces the machine, and forgets everything that belonged to the old machine.
@@ -335,6 +343,17 @@ impl Partition {
     /// True if fetched batches may be appended. A new leader of the source must first confirm the copied records.
     pub(crate) fn may_append(&self) -> bool {
         self.state().copies() && self.source.unconfirmed_since().is_none()
+    }
+
+    /// True if the next batch may be sent with this `right`. A stop needs the lease, because the next owner may end it at a lower offset.
+    pub(crate) fn may_send(&self, right: AppendRight, now_ms: i64) -> bool {
+        match right {
+            AppendRight::All => true,
+            AppendRight::Continue => {
+                self.state().stop().is_none() && self.machine.continues_own_append(now_ms)
+            }
+            AppendRight::Nothing => false,
+        }
     }
 
     /// True if only the end of the destination's log matters to a stop.

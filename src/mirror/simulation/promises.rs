@@ -6,6 +6,7 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
 use super::log::Content;
+use super::process::key;
 use super::{World, warnings};
 use crate::domain::state_topic::state::PartitionState;
 use crate::kafka::cluster::Side;
@@ -64,7 +65,7 @@ impl World {
             PartitionState::Failed => found.has_failed_for_good(),
             // Each process that works on a stop may leave a control record behind the copy.
             PartitionState::Stopped => {
-                to.high_watermark > self.exceptions.given_up_from.unwrap_or_else(|| from.end())
+                to.high_watermark >= self.exceptions.given_up_from.unwrap_or_else(|| from.end())
             }
             _ => more == 0 && to.start >= from.start,
         };
@@ -89,6 +90,21 @@ impl World {
             self.missing_records_are_logged();
         }
         self.only_owners_wrote();
+    }
+
+    /// The stopped copy has no record behind its recorded end.
+    pub(super) fn no_record_follows_the_stop(&self) {
+        let stop = self.operator.model().last_mirror(&key()).unwrap();
+        let mut copied = self.destination.state().log.visible();
+        let (late, story) = (copied.split_off(&stop.last_mirror_offset), &self.story);
+        assert!(late.is_empty(), "after STOPPED came {late:?}\n{story}");
+    }
+
+    /// The stop has written no control record.
+    pub(super) fn ends_are_equal(&self) {
+        let from = self.source.state().log.end();
+        let (to, story) = (self.destination.state().log.end(), &self.story);
+        assert_eq!(from, to, "a clean stop has left a trace\n{story}");
     }
 
     /// A WARN counts each record of the source that a stopped copy lacks.

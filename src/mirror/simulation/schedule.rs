@@ -39,6 +39,12 @@ async fn schedule(world: &mut World) {
         world.halt().await;
         world.heal().await;
     }
+    if world.chance(10) {
+        return world.stop_cleanly().await;
+    }
+    if world.chance(5) {
+        return world.stop_beside_frozen_owner().await;
+    }
     let change = match world.chance(30) {
         true => TopicChange::Pause,
         false => TopicChange::Stop,
@@ -202,6 +208,53 @@ impl World {
         self.pause(longest).await;
         self.calm_here();
         self.settles(wanted).await;
+        if wanted == PartitionState::Stopped {
+            self.write_after_stop().await;
+        }
+    }
+
+    /// A forgotten producer writes to the source, and late requests have time to arrive.
+    async fn write_after_stop(&mut self) {
+        self.write_plain();
+        sleep(Duration::from_secs(10)).await;
+        self.no_record_follows_the_stop();
+    }
+
+    /// The disorder is long over. The owner may restart or change just before the stop.
+    async fn stop_cleanly(&mut self) {
+        // Responses of the disorder may still be lost.
+        sleep(Duration::from_secs(150)).await;
+        self.write_plain();
+        self.pause(100).await;
+        match self.rng.random_range(0..3) {
+            0 => self.restart(self.owner),
+            1 => self.hand_over().await,
+            _ => {}
+        }
+        self.pause(3_000).await;
+        self.order(TopicChange::Stop).await;
+        self.settles(PartitionState::Stopped).await;
+        self.ends_are_equal();
+        self.write_after_stop().await;
+    }
+
+    /// The owner is frozen beyond its session, and the other process stops the partition. The former owner wakes up with a living source.
+    async fn stop_beside_frozen_owner(&mut self) {
+        let from = self.owner;
+        self.note(format!("process {from} is frozen beyond its session"));
+        self.processes[from].freeze(true);
+        self.processes[from].expire();
+        if self.chance(50) {
+            self.write_plain();
+        }
+        sleep(Duration::from_secs(10)).await;
+        self.rebalance(1 - from);
+        self.order(TopicChange::Stop).await;
+        self.settles(PartitionState::Stopped).await;
+        self.write_plain();
+        self.note(format!("process {from} wakes up"));
+        self.processes[from].freeze(false);
+        self.write_after_stop().await;
     }
 }
 

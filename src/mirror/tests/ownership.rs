@@ -3,6 +3,7 @@
 #![cfg(test)]
 
 use super::*;
+use crate::mirror::ownership::AppendRight;
 
 #[tokio::test(start_paused = true)]
 async fn a_permit_ends_with_the_lease_the_machine_and_the_ownership() {
@@ -27,6 +28,24 @@ async fn a_permit_ends_with_the_lease_the_machine_and_the_ownership() {
         end(&mut harness, key);
         assert!(!permit.holds(&name));
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn without_the_lease_a_process_only_continues_its_own_appends() {
+    let mut harness = Harness::new();
+    let key = harness.mirroring(10);
+    assert_eq!(harness.mirror.cx.ownership.append_right(), AppendRight::All);
+    // The machine has read its sequence from the broker, so another process may have written the last batch.
+    assert!(!harness.partition(key).may_send(AppendRight::Continue, 0));
+    harness.mirror.cx.parts.group.set_contact(false);
+    let right = harness.mirror.cx.ownership.append_right();
+    assert_eq!(right, AppendRight::Nothing);
+
+    let mut harness = Harness::with_session(Duration::ZERO);
+    let ownership = &mut harness.mirror.cx.ownership;
+    assert_eq!(ownership.append_right(), AppendRight::Continue);
+    ownership.note_freeze();
+    assert_eq!(ownership.append_right(), AppendRight::Nothing);
 }
 
 #[tokio::test(start_paused = true)]

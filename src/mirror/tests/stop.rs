@@ -214,6 +214,21 @@ async fn a_response_that_never_comes_to_a_control_batch_holds_up_no_stop_and_no_
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_new_owner_writes_no_control_record_once_it_has_the_end_of_the_source() {
+    for source_end in [Ok(10), Err(NoEnds::Refused)] {
+        let mut harness = Harness::new();
+        let key = harness.mirroring(10);
+        harness.written(key, write_state(PartitionState::Stopping), Ok(Ok(2)));
+        harness.source_ends(key, source_end);
+        harness.pass_while_source_says(Duration::from_secs(2), key, source_end);
+        assert!(harness.is_fencing(key), "{source_end:?}");
+        harness.end_read(key, 10);
+        let has_ended = *harness.stop(key) == Stop::End { end: 10 };
+        assert_eq!(has_ended, source_end.is_ok());
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_fence_waits_for_the_right_to_write_it() {
     for failed in [false, true] {
         let mut harness = Harness::new();

@@ -330,6 +330,7 @@ async fn a_stopped_topic_that_is_started_again_is_recreated_or_failed_as_configu
     for index in 0..2 {
         wait_in(&mut daemon, &topic, index, "STOPPED").await;
     }
+    produce(destination, &topic, 0, &records(5, 1)).await;
     topic_command(&mut daemon, "start", &topic).await;
     produce(source, &topic, 1, &records(4, 20)).await;
     for index in 0..2 {
@@ -475,7 +476,7 @@ async fn looks_content(daemon: &mut Daemon, a: &KafkaCluster, b: &KafkaCluster, 
 }
 
 /// A topic of cluster `a` that was failed over to `b`: ten records are in both, `a` has five more that were never copied, `b` five of
-/// its own behind the record that a stop leaves. With the daemon that did it.
+/// its own. With the daemon that did it.
 async fn failed_over(a: &KafkaCluster, b: &KafkaCluster, topic: &str) -> Daemon {
     a.create_topic(topic, 1, 1, &[("retention.ms", "86400000")])
         .await;
@@ -488,7 +489,7 @@ async fn failed_over(a: &KafkaCluster, b: &KafkaCluster, topic: &str) -> Daemon 
     topic_command(&mut daemon, "stop", topic).await;
     wait_in(&mut daemon, topic, 0, "STOPPED").await;
     produce(b, topic, 0, &records(3, 5)).await;
-    assert_eq!((end_of(a, topic).await, end_of(b, topic).await), (15, 16));
+    assert_eq!((end_of(a, topic).await, end_of(b, topic).await), (15, 15));
     daemon
 }
 
@@ -522,7 +523,7 @@ async fn a_failback_to_a_log_with_a_tail_that_was_never_copied_is_refused_and_mi
         a.describe_config(&of_topic).await,
     );
     assert_eq!(after, before);
-    assert_eq!(end_of(b, &topic).await, 16);
+    assert_eq!(end_of(b, &topic).await, 15);
     looks_content(&mut there, a, b, &topic).await;
 }
 
@@ -571,7 +572,7 @@ async fn a_failback_after_a_stop_that_brought_everything_goes_on_where_the_log_e
     let mut back = start_back(b, a, &topic, "");
     wait_mirrored(&mut back, &topic, 0).await;
     arrives(b, a, &[&topic]).await;
-    assert_eq!(end_of(a, &topic).await, 21);
+    assert_eq!(end_of(a, &topic).await, 20);
     assert_eq!(topic_id(a, &topic).await, before.0);
     assert!(batches(a, &topic, 0).await.starts_with(&before.1));
     looks_content(&mut there, a, b, &topic).await;

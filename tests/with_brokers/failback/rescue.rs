@@ -16,7 +16,7 @@ use crate::support::poll_until;
 use crate::support::producer::{Producer, ProducerOptions, odd_records, records};
 use crate::support::proxy::{Action, Rule};
 use crate::support::status::wait_mirrored;
-use crate::support::steps::{arrives, end_of, produce, wait_in};
+use crate::support::steps::{arrives, end_of, produce, stop_with_control_record, wait_in};
 
 const PRODUCE: i16 = 0;
 
@@ -166,12 +166,7 @@ async fn there_is_no_rescue_topic_without_records_or_against_the_configuration()
         produce(source, &topic, 0, &records(1, 20)).await;
         let mut daemon = recreating(source, destination, &topic, more);
         wait_mirrored(&mut daemon, &topic, 0).await;
-        done(
-            &mut daemon,
-            &["stop", "--mirror", "test", "--topics", &topic, "--yes"],
-        )
-        .await;
-        wait_in(&mut daemon, &topic, 0, "STOPPED").await;
+        stop_with_control_record(&mut daemon, (source, destination), &topic).await;
         if written > 0 {
             produce(destination, &topic, 0, &records(2, written)).await;
         }

@@ -16,7 +16,9 @@ use crate::support::poll_until;
 use crate::support::producer::{Producer, ProducerOptions, TestRecord, records};
 use crate::support::segments::batches;
 use crate::support::status::{partition, wait_failed, wait_mirrored};
-use crate::support::steps::{arrives, end_of, grow, produce, restart, trim, wait_in};
+use crate::support::steps::{
+    arrives, end_of, grow, produce, restart, stop_with_control_record, trim, wait_in,
+};
 
 const RECREATE: &str = "[mirror.policy]\non_divergence = \"recreate\"\n";
 const START: [&str; 4] = ["start", "--mirror", "test", "--all"];
@@ -146,7 +148,7 @@ async fn an_aborted_transaction_of_the_old_source_is_no_difference() {
     let mut back = Daemon::start(&verified(&file(b, a, &topic, "")));
     back.wait_until("all offsets are verified", |status| {
         partition(status, &topic, 0)
-            .is_some_and(|found| found["verified_offset"] == 18 && found["verified_share"] == 1.0)
+            .is_some_and(|found| found["verified_offset"] == 17 && found["verified_share"] == 1.0)
     })
     .await;
     assert_eq!(back.log_lines_with(&["differs"]), [""; 0]);
@@ -165,7 +167,7 @@ async fn a_stopped_topic_continues_until_the_source_needs_the_offset_of_the_stop
     produce(a, &topic, 0, &[TestRecord::new("a", "1")]).await;
     let mut daemon = Daemon::start(&file(a, b, &topic, ""));
     wait_mirrored(&mut daemon, &topic, 0).await;
-    stop(&mut daemon, &topic, 1).await;
+    stop_with_control_record(&mut daemon, (a, b), &topic).await;
     done(&mut daemon, &START).await;
     wait_in(&mut daemon, &topic, 0, "MIRRORING").await;
     restart(&mut daemon).await;
@@ -283,7 +285,7 @@ async fn topics_that_the_released_version_stopped_go_back_and_forth() {
         let aside = file(a, b, &topic, "").replace("__mirror_state_", "__mirror_state_aside_");
         let mut aside = Daemon::start(&aside);
         wait_mirrored(&mut aside, &topic, 0).await;
-        stop(&mut aside, &topic, 1).await;
+        stop_with_control_record(&mut aside, (a, b), &topic).await;
         aside.kill();
         write_released(a, b, &topic, released).await;
         produce(b, &topic, 0, &records(2, 5)).await;

@@ -173,14 +173,14 @@ async fn consumers_of_three_clients_go_on_at_the_destination_where_they_had_comm
         assert_eq!(found, Some(end), "{group}");
     }
 
-    // The last offset is the fence, of which consumers are shown nothing.
+    // The first owner has had all its responses, so the stop has written no control record.
     let (a, b, c) = tokio::join!(
         java(destination, of_java, &topic, None),
-        librdkafka(destination, of_librdkafka, &topic, last - 1),
+        librdkafka(destination, of_librdkafka, &topic, last),
         by_hand(destination, of_hand, &topic, last),
     );
     let offsets: Vec<i64> = a.iter().map(|(offset, _)| *offset).collect();
-    assert_eq!(offsets, (end..last - 1).collect::<Vec<_>>());
+    assert_eq!(offsets, (end..last).collect::<Vec<_>>());
     assert_eq!(b, a);
     assert_eq!(c, a);
 }

@@ -53,9 +53,9 @@ async fn a_stop_copies_new_partitions_topics_and_configs_also_after_a_kill() {
     for (topic, partition) in [(&old, 0), (&old, 1), (&new, 0)] {
         wait_in(&mut daemon, topic, partition, "STOPPED").await;
     }
-    // Each partition ends with the control record of the stop.
-    assert_eq!(all_ends(destination, &old).await, [(0, 6), (1, 5)].into());
-    assert_eq!(all_ends(destination, &new).await, [(0, 4)].into());
+    // The new process has caught up, so the stop has written no control record.
+    assert_eq!(all_ends(destination, &old).await, [(0, 5), (1, 4)].into());
+    assert_eq!(all_ends(destination, &new).await, [(0, 3)].into());
     wait_config(destination, &old, "retention.ms", day).await;
     wait_config(destination, &new, "retention.ms", "604800000").await;
 }

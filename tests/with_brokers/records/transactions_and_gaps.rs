@@ -700,10 +700,10 @@ async fn a_stop_leaves_nothing_undecided_and_keeps_what_others_wrote() {
     )
     .await;
     wait_in(&mut daemon, &topic, 0, "STOPPED").await;
-    // 105, 106, marker, 108, 109, marker, 111, marker, and the fence.
+    // 105, 106, marker, 108, 109, marker, 111, marker.
     let stable = ends(&destination.bootstrap(), &topic, "read_committed").await[&0];
-    assert_eq!(stable, (0, 114));
-    assert_eq!(end_of(destination, &topic).await, 114);
+    assert_eq!(stable, (0, 113));
+    assert_eq!(end_of(destination, &topic).await, 113);
     for isolation in ["read_committed", "read_uncommitted"] {
         let seen = read_all(&destination.bootstrap(), &topic, isolation).await;
         let mut offsets: Vec<i64> = seen

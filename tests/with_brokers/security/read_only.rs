@@ -277,7 +277,7 @@ async fn no_kill_leaves_a_rule_and_an_operators_stays() {
             wait_in(&mut daemon, topic, 0, "STOPPED").await;
         }
         assert_left(destination, std::slice::from_ref(&operators)).await;
-        // Nothing but the fence was appended at the destination, so that it is compared and found ahead: recreated.
+        // A killed stop may have written a control record. The destination is then ahead, and is recreated.
         reconfigure_to_recreate(&mut daemon);
         done(&mut daemon, &start).await;
     }

@@ -143,12 +143,12 @@ async fn a_stopped_topic_has_everything_is_writable_and_has_its_own_configs_back
     load.stop().await;
     let end = end_of(destination, &topic).await;
     assert!(
-        end > before as i64,
-        "{end} is not beyond the {before} records of before"
+        end >= before as i64,
+        "{end} is below the {before} records of before"
     );
-    // The fence is a control record: nobody sees it, and it is the last offset.
+    // The stop has written no control record.
     let visible = read_all(&destination.bootstrap(), &topic, "read_committed").await;
-    assert_eq!(visible.len() as i64, end - 1);
+    assert_eq!(visible.len() as i64, end);
     let theirs = read_all(&source.bootstrap(), &topic, "read_committed").await;
     let foreign: Vec<_> = visible
         .iter()

@@ -20,8 +20,8 @@ use crate::support::raw::{FETCH, on_records_with, position, produce_raw};
 use crate::support::segments::batches;
 use crate::support::status::{is_in, partitions, reason, scaled, wait_failed, wait_mirrored};
 use crate::support::steps::{
-    all_ends, arrives, end, end_of, grow, produce, reconfigure, restart, start, stop_and_time,
-    wait_in, wait_mirroring, wait_shared,
+    all_ends, arrives, end, end_of, grow, produce, reconfigure, restart, restart_without_source,
+    start, stop_and_time, wait_in, wait_mirroring, wait_shared,
 };
 use bytes::{Bytes, BytesMut};
 use kafka_protocol::messages::create_acls_request::AclCreation;
@@ -847,6 +847,7 @@ async fn partitions_that_are_stopped_together_write_their_fences_together() {
         produce(source, &topic, index, &records(1, 3)).await;
     }
     arrives(source, destination, &[&topic]).await;
+    restart_without_source(&mut daemon, source).await;
     destination.proxy().reset_counts();
     stop_and_time(&mut daemon, &topic, PARTITIONS as usize).await;
     let fences = daemon.log_lines_with(&[" stopped ", "fenced=true"]);
@@ -936,8 +937,7 @@ async fn producers_of_the_destination_may_have_the_ids_of_the_sources() {
         .await;
         let batch = batch_of(*id, &["after the failover"]);
         let written = produce_raw(destination, &topic, partition, batch).await;
-        // Behind the fence of the stop.
-        assert_eq!(written, Ok(11), "partition {partition}, producer id {id}");
+        assert_eq!(written, Ok(10), "partition {partition}, producer id {id}");
     }
     let seen = read_all(&destination.bootstrap(), &topic, "read_committed").await;
     let seen: Vec<_> = seen
@@ -1033,6 +1033,7 @@ mod long {
         produce(source, &topic, 0, &records(1, 10)).await;
         let mut daemon = start(source, &destination, &[&topic]);
         wait_mirrored(&mut daemon, &topic, 0).await;
+        restart_without_source(&mut daemon, source).await;
         // Kafka's codes: cluster 4, literal 3, deny 2; Alter 7, ClusterAction 9: either of them allows markers.
         let denied = [7, 9].map(|operation| {
             AclCreation::default()

@@ -115,7 +115,7 @@ async fn restarts_an_absence_and_a_lost_host_are_seen_by_nobody_for_long() {
         &["stop", "--mirror", "test", "--topics", &single, "--yes"],
     )
     .await;
-    // A sidecar that is ended while it stops a partition writes another fence after its restart.
+    // The restarts begin after the stop.
     poll_until("the single one is STOPPED", async || {
         let shown = described(&mut one).await;
         let mut stopped = shown.iter().filter(|one| one["state"] == "STOPPED");
@@ -221,7 +221,7 @@ async fn restarts_an_absence_and_a_lost_host_are_seen_by_nobody_for_long() {
     wait_mirroring(&mut [&mut one, &mut two, &mut three], 12).await;
     load.stop().await;
     arrives(source, destination, &[&topic]).await;
-    assert_eq!(end_of(destination, &single).await, 11);
+    assert_eq!(end_of(destination, &single).await, 10);
     for daemon in [&one, &two, &three] {
         let failed = daemon.log_lines_with(&["partition FAILED"]);
         assert!(failed.is_empty(), "{failed:#?}");

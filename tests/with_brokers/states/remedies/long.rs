@@ -20,7 +20,10 @@ use crate::support::proxy::{Action, Rule};
 use crate::support::raw::{FETCH, on_answer, on_fetch_answer, on_records_with};
 use crate::support::security::{PASSWORD, secret_file};
 use crate::support::status::wait_mirrored;
-use crate::support::steps::{end, grow, produce, reconfigure, restart, stop_and_time, trim};
+use crate::support::steps::{
+    end, grow, produce, reconfigure, restart, restart_without_source, stop_and_time,
+    stop_with_control_record, trim,
+};
 
 const FAIL_AT_GAPS: &str = "[mirror.policy]\non_gap = \"fail\"";
 
@@ -139,7 +142,7 @@ async fn a_deletion_that_only_the_old_source_has_is_not_taken_for_compaction() {
     let topic = filled(old, &[("cleanup.policy", "compact")]).await;
     let mut forth = Case::start((old, new), &topic, "");
     forth.mirrors().await;
-    stop_and_time(&mut forth.daemon, &topic, 1).await;
+    stop_with_control_record(&mut forth.daemon, (old, new), &topic).await;
     let deletion = TestRecord {
         value: None,
         ..TestRecord::new("new", "")
@@ -506,10 +509,7 @@ async fn a_topic_is_excluded_from_another_mirror_and_started_here() {
         .await;
     case.fails("has stopped this topic").await;
     case.paste("start").await;
-    // The stop wrote a control record at the offset of this record.
-    produce(source, &topic, 0, &records(2, 1)).await;
-    case.fails("source and destination differ").await;
-    case.mirrors_again().await;
+    case.mirrors().await;
 }
 
 // ---- the destination lacks a request
@@ -520,6 +520,7 @@ async fn a_stop_without_control_records_ends_without_a_fence() {
     let proxy = turn.destination.proxy();
     proxy.add(super::without_control_records());
     let mut case = Case::healthy((turn.source, turn.destination), "").await;
+    restart_without_source(&mut case.daemon, case.source).await;
     stop_and_time(&mut case.daemon, &case.topic, 1).await;
     let words = ["fenced=false", "does not support WriteTxnMarkers"];
     case.daemon.wait_logged(&words).await;

@@ -1,0 +1,247 @@
+//! Decides whether a request can still land behind the end of a stopped log. Only then a stop writes its fence. Must not write it.
+//!
+//! A batch fits only at its own offset, as long as the broker remembers our producer. So a late batch is harmless once the log has passed
+//! its offset. An earlier owner has sent only offsets that the source had when this owner took the partition over.
+//!
+//! A former owner that still runs can fetch newer records. Without its lease it only continues its own appends, for [`LEASE_GRACE`]. One
+//! append of this owner ends that.
+
+use std::time::Duration;
+
+use super::stop::TimePoint;
+
+/// After the end of its lease, a process continues its own appends for this time. A group coordinator moves to another broker within it.
+pub(crate) const LEASE_GRACE: Duration = Duration::from_secs(60);
+
+/// No request arrives later than this after the event that left it behind. It includes [`LEASE_GRACE`].
+const LATEST_ARRIVAL: Duration = Duration::from_secs(120);
+
+/// The requests for a partition that may still be under way. `T` is a point in time.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct LateRequests<T> {
+    /// When this process took the partition over. `None` for the first owner of a round.
+    taken_over_at: Option<T>,
+    /// The first high watermark that the source has named since.
+    source_end: Option<i64>,
+    /// The end of the offsets that this owner has sent and the log is not known to have, and the time of the last request.
+    unacknowledged: Option<(i64, T)>,
+    /// The destination has acknowledged a request of this owner.
+    has_appended: bool,
+    /// When a batch last got no response.
+    batch_lost_at: Option<T>,
+    /// When a control record last got no response.
+    filler_lost_at: Option<T>,
+}
+
+/// The facts at the end of a stop.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct LogAtStop<T> {
+    pub(crate) now: T,
+    /// The end of the destination's log.
+    pub(crate) end: i64,
+    /// The broker checks the sequence of our producer's next batch, and does not forget the producer soon.
+    pub(crate) is_producer_known: bool,
+    /// When a process last vanished from the group. It may be frozen or cut off.
+    pub(crate) member_lost_at: Option<T>,
+}
+
+impl<T: TimePoint> LateRequests<T> {
+    /// For the owner that has begun the round.
+    pub(crate) fn of_first_owner() -> Self {
+        Self {
+            taken_over_at: None,
+            source_end: None,
+            unacknowledged: None,
+            has_appended: false,
+            batch_lost_at: None,
+            filler_lost_at: None,
+        }
+    }
+
+    /// For a process that gets the partition `now`.
+    pub(crate) fn of_next_owner(now: T) -> Self {
+        Self {
+            taken_over_at: Some(now),
+            ..Self::of_first_owner()
+        }
+    }
+
+    pub(crate) fn source_ends_at(&mut self, high_watermark: i64) {
+        self.source_end.get_or_insert(high_watermark);
+    }
+
+    /// A request with the offsets below `end` is sent.
+    pub(crate) fn sent(&mut self, end: i64, now: T) {
+        let highest = self.unacknowledged.map_or(end, |(sent, _)| sent.max(end));
+        self.unacknowledged = Some((highest, now));
+    }
+
+    /// The destination has acknowledged the offsets below `end`.
+    pub(crate) fn acknowledged(&mut self, end: i64) {
+        self.has_appended |= self.unacknowledged.is_some();
+        self.unacknowledged.take_if(|(sent, _)| *sent <= end);
+    }
+
+    pub(crate) fn batch_lost(&mut self, now: T) {
+        self.batch_lost_at = Some(now);
+    }
+
+    pub(crate) fn filler_lost(&mut self, now: T) {
+        self.filler_lost_at = Some(now);
+    }
+
+    /// True if a request can still land at the end of this log.
+    pub(crate) fn can_land(&self, log: &LogAtStop<T>) -> bool {
+        let is_recent = |at: Option<T>| at.is_some_and(|at| log.now < at + LATEST_ARRIVAL);
+        let is_new_owner = is_recent(self.taken_over_at);
+        let own_batch_fits = self
+            .unacknowledged
+            .is_some_and(|(sent, at)| log.end < sent && is_recent(Some(at)));
+        let earlier_batch_fits = is_new_owner && self.source_end.is_none_or(|end| log.end < end);
+        // A broker takes any sequence from a producer that it has forgotten, also a batch that this owner has sent again.
+        let repeated_batch_fits = !log.is_producer_known
+            && (is_new_owner && self.has_appended || is_recent(self.batch_lost_at));
+        let former_owner_continues = !self.has_appended
+            && is_recent(log.member_lost_at)
+            && log.member_lost_at <= self.taken_over_at;
+        // A control record has no sequence. Only a higher producer epoch refuses it.
+        let filler_fits = is_recent(self.filler_lost_at);
+        own_batch_fits
+            || earlier_batch_fits
+            || repeated_batch_fits
+            || former_owner_continues
+            || filler_fits
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    type Story = fn(&mut LateRequests<Duration>, &mut LogAtStop<Duration>);
+
+    const AT: Duration = Duration::from_secs(100);
+
+    /// The owner copies up to offset 10, where the source ends.
+    fn copy(late: &mut LateRequests<Duration>) {
+        late.source_ends_at(10);
+        late.sent(10, AT);
+        late.acknowledged(10);
+    }
+
+    /// Runs each story for a log that ends at offset 10. The request can land, or not; after [`LATEST_ARRIVAL`] it never can.
+    fn check(start: LateRequests<Duration>, table: &[(&str, Story, bool)]) {
+        for (name, story, wanted) in table {
+            let mut late = start;
+            let mut log = LogAtStop {
+                now: AT,
+                end: 10,
+                is_producer_known: true,
+                member_lost_at: None,
+            };
+            story(&mut late, &mut log);
+            assert_eq!(late.can_land(&log), *wanted, "{name}");
+            log.now += LATEST_ARRIVAL;
+            assert!(!late.can_land(&log), "{name}, later");
+        }
+    }
+
+    #[test]
+    fn the_first_owner_fences_only_its_own_requests() {
+        let table: [(&str, Story, bool); 9] = [
+            ("a dead source", |_, _| {}, false),
+            ("behind", |late, _| late.source_ends_at(50), false),
+            ("no response", |late, _| late.sent(11, AT), true),
+            ("no response, landed", |late, _| late.sent(10, AT), false),
+            (
+                "a smaller batch has followed a lost batch",
+                |late, _| {
+                    late.sent(20, AT);
+                    copy(late);
+                },
+                true,
+            ),
+            (
+                "lost and sent again",
+                |late, _| {
+                    late.batch_lost(AT);
+                    copy(late);
+                },
+                false,
+            ),
+            (
+                "lost, with old records",
+                |late, log| {
+                    late.batch_lost(AT);
+                    log.is_producer_known = false;
+                },
+                true,
+            ),
+            ("a lost filler", |late, _| late.filler_lost(AT), true),
+            (
+                "another process is lost",
+                |_, log| log.member_lost_at = Some(AT),
+                false,
+            ),
+        ];
+        check(LateRequests::of_first_owner(), &table);
+    }
+
+    #[test]
+    fn a_later_owner_fences_until_it_has_passed_the_earlier_owner() {
+        let table: [(&str, Story, bool); 9] = [
+            ("a dead source", |_, _| {}, true),
+            ("behind", |late, _| late.source_ends_at(11), true),
+            ("caught up", |late, _| copy(late), false),
+            (
+                "caught up once",
+                |late, _| {
+                    copy(late);
+                    late.source_ends_at(50);
+                },
+                false,
+            ),
+            (
+                "idle for days",
+                |late, log| {
+                    late.source_ends_at(10);
+                    log.is_producer_known = false;
+                },
+                false,
+            ),
+            (
+                "caught up with old records",
+                |late, log| {
+                    copy(late);
+                    log.is_producer_known = false;
+                },
+                true,
+            ),
+            (
+                "idle, from a lost process",
+                |late, log| {
+                    late.source_ends_at(10);
+                    log.member_lost_at = Some(AT);
+                },
+                true,
+            ),
+            (
+                "appended, from a lost process",
+                |late, log| {
+                    copy(late);
+                    log.member_lost_at = Some(AT);
+                },
+                false,
+            ),
+            (
+                "idle, and a process is lost later",
+                |late, log| {
+                    late.source_ends_at(10);
+                    (log.member_lost_at, log.now) = (Some(AT * 2), AT * 2);
+                },
+                false,
+            ),
+        ];
+        check(LateRequests::of_next_owner(AT), &table);
+    }
+}
