@@ -21,7 +21,6 @@ use crate::kafka::cluster::{Cluster, Lane, Side};
 use crate::kafka::comparer::Comparer;
 use crate::kafka::offsets::{ListedOffset, OffsetKind, PartitionError, list_offsets};
 use crate::kafka::reader::{ReadError, ReadOptions, VisibleReader};
-use crate::kafka::record_format::differing_parts;
 use crate::kafka::tail::{proof_start, tail};
 use crate::wire::empties::is_empty;
 
@@ -212,8 +211,10 @@ impl Request {
         if self.stops || self.shared.stopped_end() != Some(offset) {
             return Ok(());
         }
+        let (both, options) = (self.both(), self.verify_options());
         for (name, written) in self.written_since_stop().await? {
-            if name != self.partition && self.source_lacks(&name, written).await? {
+            let lacks = both.source_lacks(&name, written, &options).await;
+            if lacks.map_err(Unreadable)? {
                 let reason = format!(
                     "the destination is ahead: clients have written to partition {} of the topic since the stop",
                     name.partition
@@ -248,38 +249,6 @@ impl Request {
             }
         }
         Ok(written)
-    }
-
-    /// True if the source ends within these offsets of the destination, or has another record at the first offset. A way back may have
-    /// copied them without a history that this mirror can read.
-    async fn source_lacks(
-        &self,
-        name: &TopicPartition,
-        written: Range<i64>,
-    ) -> Result<bool, AlignError> {
-        let names = std::slice::from_ref(name);
-        let mut found = read_ends(&self.source, names, &self.verify_options()).await;
-        let ends = found.remove(name).transpose().map_err(Unreadable)?;
-        let Some(ends) = ends.filter(|ends| ends.high_watermark >= written.end) else {
-            return Ok(true);
-        };
-        if written.start < ends.log_start {
-            return Ok(false);
-        }
-        let reader = |cluster: &Cluster, topic_id| {
-            let first = written.start..written.start.saturating_add(1);
-            let options = self.options(false);
-            VisibleReader::new(cluster.clone(), name.clone(), topic_id, first, options)
-        };
-        let mut source = reader(&self.source, self.source_topic_id);
-        let mut destination = reader(&self.destination, self.destination_topic_id);
-        let theirs = source.next().await?.map(|batch| batch.records);
-        let ours = destination.next().await?.map(|batch| batch.records);
-        let (theirs, ours) = (theirs.unwrap_or_default(), ours.unwrap_or_default());
-        Ok(theirs
-            .first()
-            .zip(ours.first())
-            .is_some_and(|(a, b)| a.offset == b.offset && differing_parts(a, b).is_some()))
     }
 
     async fn compare_ends(

@@ -12,6 +12,7 @@ mod pass;
 mod report;
 mod sample;
 mod sides;
+mod since_stop;
 mod surplus;
 mod uncompared;
 

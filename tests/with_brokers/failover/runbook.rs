@@ -177,7 +177,7 @@ async fn its_commands_move_fail_over_go_back_and_undo_what_is_held() {
         shell.run("nobody:1", line).await.unwrap();
     }
     let lost = shell.run("nobody:1", compare).await.unwrap_err();
-    assert!(lost.contains("offset 100: only the destination"), "{lost}");
+    assert!(lost.contains("offset 100: the records differ"), "{lost}");
     let back = std::fs::read_to_string(directory.join("us-to-eu.toml")).unwrap();
     let mut other = Daemon::start(&back);
     wait_in(&mut other, TOPIC, 0, "MIRRORING").await;
