@@ -63,6 +63,7 @@
 //! | The writer of each offset, and the end of an earlier mirror | `domain/failback/history.rs`; `coordinator/earlier.rs` reads both state topics |
 //! | An existing topic continues | `verify/alignment.rs` |
 //! | The records that `on_divergence` would remove, and the rights for every later step | `removal` |
+//! | The write fence of a switch | `sync/write_fence.rs`; `sync/topics/hand_over.rs` takes it over on the way back |
 //! | The configs of the source that another mirror holds | `coordinator/upstream.rs` |
 //!
 //! # Laws

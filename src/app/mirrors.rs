@@ -39,6 +39,7 @@ use crate::sync::listing::Lister;
 use crate::sync::read_only::{self, ReadOnly};
 use crate::sync::removals::Previews;
 use crate::sync::topics::{self, TopicsOptions};
+use crate::sync::write_fence::WriteFence;
 use crate::sync::{acls, group_configs, quotas};
 use crate::takeover::Takeover;
 
@@ -325,6 +326,7 @@ impl Mirrors {
             on_divergence: mirror.policy.on_divergence,
         };
         let upstream = Upstream::default();
+        let write_fence = WriteFence::new(context.clone(), upstream.clone());
         let configs = ConfigSync {
             context: context.clone(),
             exclude: mirror.topics.config_exclude.clone(),
@@ -354,6 +356,7 @@ impl Mirrors {
             forecaster: Forecaster::listing(lister.clone(), copied_groups, mirror.fetch.max_wait),
             lister,
             configs: configs.clone(),
+            write_fence: write_fence.clone(),
         };
         let groups = mirror.groups.sync.then(LastRound::channel);
         let (last_round, last_rounds) = groups.unzip();
@@ -389,8 +392,10 @@ impl Mirrors {
         sync_jobs.push(Box::pin(configs.run()));
         // Runs also with read_only = "detect", to remove ACLs of an earlier configuration.
         sync_jobs.push(Box::pin(read_only::run(read_only)));
+        sync_jobs.push(Box::pin(write_fence.run()));
         if !mirror.acls.is_empty() {
-            sync_jobs.push(Box::pin(acls::run(context.clone(), mirror.acls.clone())));
+            let copying = acls::run_with(context.clone(), mirror.acls.clone(), upstream.clone());
+            sync_jobs.push(Box::pin(copying));
         }
         if mirror.quotas.sync {
             let client_id = connection.client_id.as_str().into();

@@ -35,6 +35,7 @@ use crate::sync::forecast::Forecaster;
 use crate::sync::jobs::Jobs;
 use crate::sync::listing::Lister;
 use crate::sync::removals::Previews;
+use crate::sync::write_fence::WriteFence;
 use crate::wire::mirror_rpc::{DescribeClusterMirrorsRequest, MirrorRemovals, RemovalQuery};
 
 /// Time limit for the connection to another process, and for its response. The status page waits meanwhile.
@@ -53,6 +54,7 @@ pub(super) struct MirrorView {
     pub(super) forecaster: Forecaster,
     pub(super) lister: Lister,
     pub(super) configs: ConfigSync,
+    pub(super) write_fence: WriteFence,
     pub(super) previews: Previews,
 }
 
@@ -249,6 +251,7 @@ impl View {
                         shown.elsewhere = elsewhere(model, name, &shown.partitions);
                         delay_stops(&mut shown, &model.last_rounds(name));
                         shown.jobs = mirror.jobs.view();
+                        shown.write_fence = mirror.write_fence.notice();
                         shown.group_repeats = mirror.jobs.repeats();
                         shown.stop_estimate_seconds =
                             Some(mirror.forecaster.stop_time().silent.as_secs_f64());

@@ -37,6 +37,7 @@ mod sharing;
 mod tail;
 mod topic;
 mod upstream;
+mod write_fence;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;

@@ -30,7 +30,7 @@ impl Upstream {
         self.0.get_or_init(|| SourceStateTopic { name, model });
     }
 
-    fn model(&self) -> Option<&ReadModel> {
+    pub(crate) fn model(&self) -> Option<&ReadModel> {
         self.0.get().map(|topic| &topic.model)
     }
 

@@ -121,6 +121,8 @@ pub struct MirrorStatus {
     pub source: ClusterStatus,
     /// Errors of whole topics.
     pub topic_errors: Vec<TopicError>,
+    /// The write fence of a switch at the source, in words, with the command that removes it.
+    pub write_fence: Option<String>,
     /// The sync jobs of this process.
     pub jobs: Vec<JobStatus>,
     /// One entry per mirrored partition, ordered by topic and partition.

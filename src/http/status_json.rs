@@ -61,6 +61,8 @@ struct MirrorJson<'s> {
     source: ClusterJson<'s>,
     topic_errors: Vec<TopicErrorJson<'s>>,
     jobs: Vec<JobJson<'s>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    write_fence: Option<&'s str>,
     group_repeated_records: Option<i64>,
     stop_estimate_seconds: Option<f64>,
     held_topics: Vec<HeldTopicJson<'s>>,
@@ -211,6 +213,7 @@ fn mirror<'s>(mirror: &'s MirrorStatus, recorded: Option<&'s RecordedMirror>) ->
         source: cluster(&mirror.source),
         topic_errors: mirror.topic_errors.iter().map(error).collect(),
         jobs: mirror.jobs.iter().map(job).collect(),
+        write_fence: mirror.write_fence.as_deref(),
         group_repeated_records: mirror.group_repeats,
         stop_estimate_seconds: mirror.stop_estimate_seconds,
         held_topics: recorded

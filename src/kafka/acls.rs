@@ -60,15 +60,30 @@ pub async fn describe_acls_like(
     of_any_name: bool,
     timeout: Duration,
 ) -> Result<BTreeSet<AclRule>, AdminError> {
-    let like = DescribeAclsRequest::default()
-        .with_resource_type_filter(rule.resource_type.number())
+    let like = of_kind(rule)
         .with_resource_name_filter((!of_any_name).then(|| text(&rule.resource_name)))
+        .with_principal_filter(Some(text(&rule.principal)));
+    describe(connection, &like, timeout).await
+}
+
+/// Like [`describe_acls_like`], for any name of the resource and any principal.
+pub(crate) async fn describe_acls_of_kind(
+    connection: &Connection,
+    rule: &AclRule,
+    timeout: Duration,
+) -> Result<BTreeSet<AclRule>, AdminError> {
+    describe(connection, &of_kind(rule), timeout).await
+}
+
+fn of_kind(rule: &AclRule) -> DescribeAclsRequest {
+    DescribeAclsRequest::default()
+        .with_resource_type_filter(rule.resource_type.number())
+        .with_resource_name_filter(None)
         .with_pattern_type_filter(rule.pattern_type.number())
-        .with_principal_filter(Some(text(&rule.principal)))
+        .with_principal_filter(None)
         .with_host_filter(Some(text(&rule.host)))
         .with_operation(rule.operation.number())
-        .with_permission_type(rule.permission.number());
-    describe(connection, &like, timeout).await
+        .with_permission_type(rule.permission.number())
 }
 
 /// True if the cluster says that it has no authorizer.

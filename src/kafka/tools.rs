@@ -77,6 +77,11 @@ impl Tools {
         self.admin_file.as_deref()
     }
 
+    /// Our principal, unless brokers map names; `None` if only they know it.
+    pub(crate) fn own_principal(&self) -> Option<String> {
+        self.principal.clone().or_else(|| self.login.principal())
+    }
+
     /// True if an IAM policy grants our rights.
     pub(crate) const fn has_iam(&self) -> bool {
         self.login.has_iam()
@@ -98,7 +103,7 @@ impl Tools {
             let (operations, resources) = (operations.join(", "), in_words(resources));
             return format!("allow {operations} on {resources} in the IAM policy");
         }
-        let principal = self.principal.clone().or_else(|| self.login.principal());
+        let principal = self.own_principal();
         let principal = principal.map_or_else(|| UNKNOWN_PRINCIPAL.to_owned(), |it| quoted(&it));
         let command = self.command("kafka-acls.sh");
         let mut words = vec![format!("{command} --add --allow-principal {principal}")];
@@ -138,9 +143,16 @@ impl Tools {
 
     /// The command that removes the ACL of `read_only = "acl"` from a topic.
     pub(crate) fn allow_writes(&self, topic: &str) -> String {
-        let (command, topic) = (self.command("kafka-acls.sh"), quoted(topic));
+        self.allow_writes_to_each(&[topic])
+    }
+
+    /// The command that removes the ACL that denies Write to all users from each topic.
+    pub(crate) fn allow_writes_to_each(&self, topics: &[impl AsRef<str>]) -> String {
+        let topics: Vec<String> = topics.iter().map(|name| quoted(name.as_ref())).collect();
         format!(
-            "{command} --remove --force --deny-principal 'User:*' --operation Write --topic {topic}"
+            "{} --remove --force --deny-principal 'User:*' --operation Write --topic {}",
+            self.command("kafka-acls.sh"),
+            topics.join(" --topic ")
         )
     }
 }

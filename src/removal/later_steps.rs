@@ -72,6 +72,7 @@ impl Subject<'_> {
         });
         let to_copy: Vec<_> = to_copy.collect();
         let mut to_write = vec![WRITE, READ, DESCRIBE_CONFIGS, ALTER_CONFIGS];
+        to_write.retain(|operation| !(self.has_write_fence && *operation == WRITE));
         // DeleteRecords removes the fill in front of the source's first offset.
         let fills = to_copy.iter().any(|(_, from, ends)| *from < ends.log_start);
         if fills || matches!(extent, Extent::Topic) {

@@ -73,6 +73,8 @@ pub(crate) struct Subject<'a> {
     pub(crate) shared: &'a [Shared],
     /// The recorded values that `stop` sets back.
     pub(crate) restored_configs: &'a [Wanted],
+    /// The write fence of a switch hides our right to write. The mirror takes the fence over before it removes anything.
+    pub(crate) has_write_fence: bool,
 }
 
 impl<'a> Subject<'a> {

@@ -109,6 +109,7 @@ impl MirrorService {
                 .map(job)
                 .collect(),
             desired_state: of_mirror(&desired),
+            write_fence: write_fence(shown, &desired).map(Arc::from),
             source_bootstrap: self
                 .configured(&name)
                 .map_or_else(|| "".into(), |mirror| Arc::clone(&mirror.source_bootstrap)),
@@ -123,6 +124,26 @@ impl MirrorService {
             ..DescribedMirror::default()
         }
     }
+}
+
+/// The write fence at a mirror's source, in words. `shown` is absent if the mirror is not configured, and then its source is unknown.
+pub(super) fn write_fence(
+    shown: Option<&MirrorStatus>,
+    topics: &BTreeMap<Arc<str>, TopicValue>,
+) -> Option<String> {
+    if let Some(shown) = shown {
+        return shown.write_fence.clone();
+    }
+    let fenced = topics
+        .iter()
+        .filter(|(_, topic)| topic.write_fences.at_source.is_some());
+    let fenced: Vec<&str> = fenced.map(|(name, _)| &**name).collect();
+    (!fenced.is_empty()).then(|| {
+        format!(
+            "the write fence of a switch may still be at the source. To remove it, remove the ACL there that denies Write to User:* on: {}",
+            fenced.join(", ")
+        )
+    })
 }
 
 /// A topic as the state topic records it, without partitions.

@@ -4,8 +4,10 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use tracing::warn;
+
 use super::changes::topic_response;
-use super::describe::of_mirror;
+use super::describe::{of_mirror, write_fence};
 use super::mirror_service::MirrorService;
 use super::service::Service;
 use crate::coordinator::Unavailable;
@@ -90,10 +92,29 @@ impl Service for MirrorService {
         let outcome = match model.mirror(&mirror) {
             None if model.is_loaded() => Err(refused(&Refusal::UnknownMirror)),
             None => Err(unavailable(Unavailable::Loading)),
-            Some(_) => match self.states.delete_mirror(mirror, request.dry_run).await {
-                Ok(outcome) => outcome.map_err(|refusal| refused(&refusal)),
-                Err(reason) => Err(unavailable(reason)),
-            },
+            Some(_) => {
+                let status = (self.status)();
+                let shown = status.mirrors.iter().find(|one| *one.name == *mirror);
+                let fence = write_fence(shown, &model.topics(&mirror));
+                // A source that is gone for good must not prevent the deletion.
+                let is_reachable = shown.is_some_and(|shown| shown.source.reachable);
+                if let Some(fence) = fence.as_ref().filter(|_| is_reachable) {
+                    let message = format!("remove the write fence first: {fence}");
+                    let code = ErrorCode::CLUSTER_MIRROR_NOT_EMPTY;
+                    return DeleteClusterMirrorResponse::refused(code, Some(message.into()));
+                }
+                let outcome = self
+                    .states
+                    .delete_mirror(Arc::clone(&mirror), request.dry_run)
+                    .await;
+                if let Some(fence) = fence.filter(|_| outcome == Ok(Ok(())) && !request.dry_run) {
+                    warn!(%mirror, fence, "mirror deleted: truemirror forgets its write fence, and no mirror takes it over. Remove it yourself");
+                }
+                match outcome {
+                    Ok(outcome) => outcome.map_err(|refusal| refused(&refusal)),
+                    Err(reason) => Err(unavailable(reason)),
+                }
+            }
         };
         let (error_code, error_message) = outcome.err().unwrap_or((ErrorCode::NONE, None));
         DeleteClusterMirrorResponse::refused(error_code, error_message)

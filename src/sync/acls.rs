@@ -9,14 +9,17 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use tokio::time::Instant;
 use tracing::{debug, info};
 
 use super::acl_error::{AclError, acl_error, at_destination, is_certain, remedy};
 use crate::config::AclFilter;
+use crate::coordinator::Upstream;
 use crate::domain::access::acls::{AclChanges, AclRule};
 use crate::domain::state_topic::state::DesiredState;
 use crate::domain::status::JobName;
 use crate::domain::topics::read_only::is_probe;
+use crate::domain::topics::write_fence::is_denial;
 use crate::kafka::acls::{ACLS_AT_ONCE, create_acls, delete_acls, describe_acls};
 use crate::kafka::admin::{Refusal, describe_cluster};
 use crate::kafka::cluster::{Cluster, Lane, Side};
@@ -24,14 +27,23 @@ use crate::kafka::connection::Connection;
 use crate::kafka::permissions::{ALTER, lacks};
 use crate::kafka::tools::Tools;
 use crate::sync::context::MirrorContext;
+use crate::sync::denials::Denials;
 use crate::sync::jobs::RoundError;
 use crate::sync::rounds::{Round, Schedule, rounds};
 
 /// Thousands of ACLs take a while. The next round does the rest.
 const DEADLINE: Duration = Duration::from_secs(300);
 
+/// How long ACLs that may belong to a write fence wait for the source's state topic.
+const LOAD_TIMEOUT: Duration = Duration::from_secs(60);
+
 /// Copies the ACLs that fit `filter` until the mirror stops.
 pub async fn run(context: MirrorContext, filter: AclFilter) {
+    run_with(context, filter, Upstream::default()).await;
+}
+
+/// Like [`run`]. Finds the ACLs of write fences in the source's state topic.
+pub(crate) async fn run_with(context: MirrorContext, filter: AclFilter, upstream: Upstream) {
     let schedule = Schedule {
         interval: context.refresh_interval,
         deadline: DEADLINE,
@@ -39,6 +51,8 @@ pub async fn run(context: MirrorContext, filter: AclFilter) {
     let job = Job {
         context: context.clone(),
         filter,
+        upstream,
+        begun: Instant::now(),
         unwanted: BTreeSet::new(),
         without_authorizer: None,
     };
@@ -67,6 +81,8 @@ impl RoundStats {
 struct Job {
     context: MirrorContext,
     filter: AclFilter,
+    upstream: Upstream,
+    begun: Instant,
     /// The mirror's ACLs that the last round found unwanted. An ACL is removed only if two rounds in a row find it unwanted: a broker
     /// that lags may not show a new ACL yet.
     unwanted: BTreeSet<AclRule>,
@@ -128,6 +144,12 @@ impl Job {
         let filter = &self.filter;
         let mut changes =
             AclChanges::between(&source, &destination, &owned, |rule| filter.matches(rule));
+        if changes.create.iter().any(is_denial) {
+            let copied = self.denials_of_administrators().await?;
+            changes
+                .create
+                .retain(|rule| !is_denial(rule) || copied.contains(rule));
+        }
         let unwanted = changes.remove.union(&changes.forget).cloned().collect();
         let before = std::mem::replace(&mut self.unwanted, unwanted);
         changes.remove.retain(|rule| before.contains(rule));
@@ -152,6 +174,31 @@ impl Job {
                 "the destination refused {refused} changes of ACLs, the first: {first}"
             )))),
         }
+    }
+
+    /// The ACLs of the source that deny Write and belong to no write fence. A copy of a fence would keep clients out after the next switch.
+    async fn denials_of_administrators(&self) -> Result<BTreeSet<AclRule>, AclError> {
+        // The first listing of the topics finds the source's state topic.
+        let is_listed = !self.context.topics.borrow().topics.is_empty();
+        let is_loading = self
+            .upstream
+            .model()
+            .is_some_and(|there| !there.is_loaded());
+        if (!is_listed || is_loading) && self.begun.elapsed() < LOAD_TIMEOUT {
+            return Ok(BTreeSet::new());
+        }
+        self.upstream.catch_up(&self.context.source).await;
+        let fences = self
+            .context
+            .states
+            .model()
+            .fence_rules(self.upstream.model());
+        // The ACL of a fence goes before its record. So the ACLs are read again after the records.
+        let denials = Denials {
+            cluster: &self.context.source,
+            timeout: self.context.request_timeout,
+        };
+        Ok(&denials.existing().await? - &fences)
     }
 
     async fn apply(

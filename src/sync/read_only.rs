@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::sync::{Mutex, watch};
+use tokio::sync::{RwLock, RwLockReadGuard, RwLockWriteGuard, watch};
 use tokio::time::Instant;
 use tracing::{debug, info, warn};
 
@@ -53,8 +53,8 @@ const OR_DETECT: &str = "or set mirror.read_only = \"detect\"";
 pub struct ReadOnly {
     context: MirrorContext,
     policy: ReadOnlyPolicy,
-    /// Held while ACLs are created or removed.
-    turn: Mutex<()>,
+    /// Exclusive while ACLs that deny Write are created. Removals share it, so that the stops of many topics do not wait for each other.
+    turn: RwLock<()>,
 }
 
 /// An error that names the first of several refusals.
@@ -76,8 +76,22 @@ impl ReadOnly {
         Self {
             context,
             policy,
-            turn: Mutex::new(()),
+            turn: RwLock::new(()),
         }
+    }
+
+    pub(super) fn policy(&self) -> ReadOnlyPolicy {
+        self.policy
+    }
+
+    /// The turn to create ACLs that deny Write at the destination.
+    pub(super) async fn exclusive_turn(&self) -> RwLockWriteGuard<'_, ()> {
+        self.turn.write().await
+    }
+
+    /// The turn to remove such ACLs.
+    pub(super) async fn shared_turn(&self) -> RwLockReadGuard<'_, ()> {
+        self.turn.read().await
     }
 
     fn mirror(&self) -> Arc<str> {
@@ -87,7 +101,7 @@ impl ReadOnly {
     /// Creates ACLs that deny everybody to write to these topics. The state topic lists each ACL as the mirror's first. Skips topics that
     /// were stopped meanwhile.
     async fn deny(&self, connection: &Connection, topics: &[Arc<str>]) -> Result<(), AclError> {
-        let _turn = self.turn.lock().await;
+        let _turn = self.exclusive_turn().await;
         for some in topics.chunks(ACLS_AT_ONCE) {
             let ours = self
                 .context
@@ -132,7 +146,7 @@ impl ReadOnly {
     /// Removes the ACLs of these topics, so that clients can write to them again. Returns when the topics' leaders do not apply the ACLs
     /// any more.
     pub(super) async fn lift(&self, topics: &[Arc<str>]) -> Result<(), AclError> {
-        let _turn = self.turn.lock().await;
+        let _turn = self.shared_turn().await;
         let connection = self.context.destination.any(Lane::Control).await?;
         for some in topics.chunks(ACLS_AT_ONCE) {
             let rules: Vec<AclRule> = some.iter().map(rule).collect();
@@ -186,7 +200,9 @@ impl ReadOnly {
             match self.context.destination.broker(leader, Lane::Control).await {
                 Ok(connection) => {
                     let is_gone = |there: &BTreeSet<AclRule>| there.is_disjoint(&rules);
-                    wait_for_rules(&self.context, &connection, &rules, is_gone).await?;
+                    let (cluster, timeout) =
+                        (&self.context.destination, self.context.request_timeout);
+                    wait_for_rules(cluster, timeout, &connection, &rules, is_gone).await?;
                 }
                 Err(error) => {
                     debug!(mirror = %self.context.mirror, broker = %leader, error = %chain(&error), "a broker cannot be asked");

@@ -200,6 +200,7 @@ impl Previews {
                 at_destination.topic_id,
                 partitions,
             ),
+            has_write_fence: earlier.has_write_fence(name),
             restored_configs: &model
                 .topic(mirror, name)
                 .unwrap_or_default()

@@ -16,7 +16,7 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 use tracing::debug;
 
-use super::acl_error::{AclError, at_destination};
+use super::acl_error::{AclError, acl_error, at_destination};
 use super::context::MirrorContext;
 use super::jobs::RoundError;
 use crate::domain::access::acls::AclRule;
@@ -25,10 +25,11 @@ use crate::domain::topics::read_only::{is_probe, probe, probe_group};
 use crate::domain::types::BrokerId;
 use crate::host::random::random;
 use crate::kafka::acls::{
-    create_acls, delete_acls, describe_acls_like, may_describe_group, no_super_user,
+    create_acls, delete_acls, describe_acls_like, describe_acls_of_kind, may_describe_group,
+    no_super_user,
 };
 use crate::kafka::backoff::Backoff;
-use crate::kafka::cluster::Lane;
+use crate::kafka::cluster::{Cluster, Lane};
 use crate::kafka::connection::Connection;
 use crate::wire::error_code::ErrorCode;
 
@@ -137,7 +138,14 @@ impl MirrorContext {
     ) -> Result<bool, AclError> {
         let rules = BTreeSet::from([rule.clone()]);
         let goes_by = |there: &BTreeSet<AclRule>| there.contains(rule);
-        wait_for_rules(self, connection, &rules, goes_by).await?;
+        wait_for_rules(
+            &self.destination,
+            self.request_timeout,
+            connection,
+            &rules,
+            goes_by,
+        )
+        .await?;
         let may = may_describe_group(connection, group, self.request_timeout).await;
         let may = may.map_err(|error| at_destination(&self.destination, &error))?;
         // The response counts only if the ACL existed before and after it.
@@ -180,9 +188,11 @@ impl MirrorContext {
     }
 }
 
-/// Waits until the ACLs that a broker applies are as they should be. `rules` may differ only in the name of their resource.
+/// Waits until the ACLs that a broker applies are as they should be. `rules` may differ only in the name of their resource, and in
+/// their principal.
 pub(super) async fn wait_for_rules(
-    context: &MirrorContext,
+    cluster: &Cluster,
+    timeout: Duration,
     connection: &Connection,
     rules: &BTreeSet<AclRule>,
     is_as_it_should_be: impl Fn(&BTreeSet<AclRule>) -> bool + Send,
@@ -190,19 +200,21 @@ pub(super) async fn wait_for_rules(
     let Some(first) = rules.first() else {
         return Ok(());
     };
-    let of_any_name = rules.len() > 1;
     let deadline = Instant::now() + APPLIED_WITHIN;
     let mut polls = 0_u32;
     loop {
-        let there =
-            describe_acls_like(connection, first, of_any_name, context.request_timeout).await;
-        let there = there.map_err(|error| at_destination(&context.destination, &error))?;
+        let there = match rules.len() {
+            1 => describe_acls_like(connection, first, false, timeout).await,
+            _ => describe_acls_of_kind(connection, first, timeout).await,
+        };
+        let there = there.map_err(|error| acl_error(&cluster.tools(), &error, "Alter"))?;
         if is_as_it_should_be(&there) {
             return Ok(());
         }
         if Instant::now() >= deadline {
             return Err(retriable(format!(
-                "a broker of the destination has not applied a change of ACLs yet, such as {first}"
+                "a broker of the {} has not applied a change of ACLs yet, such as {first}",
+                cluster.side()
             )));
         }
         polls = polls.saturating_add(1);

@@ -18,7 +18,7 @@ use crate::domain::state_topic::state::{DesiredState, PartitionState};
 use crate::domain::state_topic::values::{
     Addition, CoordinatorValue, CopiedAclValue, DataLoss, Divergence, LastMirrorEpochsValue,
     MirrorPartition, MirrorValue, PartitionValue, StateKey, StateRecord, StateValue,
-    StoppedTopicValue, TopicValue,
+    StoppedTopicValue, TopicValue, WriteFences,
 };
 use crate::domain::types::{LeaderEpoch, TopicId, TopicPartition};
 
@@ -180,6 +180,12 @@ wire_struct! {
         0 => recreating: TopicId [0..],
         /// The ACL that denies everybody to write to the destination topic is ours.
         1 => write_denied: bool [0..],
+        /// The id of the write fence that the mirror has set at its source; 0: none.
+        30 => fence_at_source: i64 [0..],
+        /// The id of the last write fence that the mirror has taken over at its destination; 0: none.
+        31 => fence_taken: i64 [0..],
+        /// The principals that the mirror denies in place of that fence.
+        32 => denied_writers: Vec<Arc<str>> [0..],
         /// The last sync of group offsets after the stop is complete.
         2 => last_round_made: bool [0..],
         /// The topic with the records that only the destination had.
@@ -400,6 +406,9 @@ fn encode_value(value: &StateValue) -> Result<Bytes, EncodeError> {
                 .collect(),
             recreating: value.recreating.unwrap_or_default(),
             write_denied: value.write_denied,
+            fence_at_source: value.write_fences.at_source.unwrap_or(0),
+            fence_taken: value.write_fences.taken.unwrap_or(0),
+            denied_writers: value.write_fences.denied.clone(),
             last_round_made: value.last_round_made,
             leader_epochs: (&value.leader_epochs).into(),
             rescue_topic: value.rescue_topic.clone(),
@@ -573,6 +582,11 @@ fn decode_value(type_id: i16, bytes: Bytes) -> Result<StateValue, StateRecordErr
                     .collect(),
                 recreating: known(fields.recreating),
                 write_denied: fields.write_denied,
+                write_fences: WriteFences {
+                    at_source: Some(fields.fence_at_source).filter(|id| *id != 0),
+                    taken: Some(fields.fence_taken).filter(|id| *id != 0),
+                    denied: fields.denied_writers,
+                },
                 last_round_made: fields.last_round_made,
                 leader_epochs: fields.leader_epochs.into(),
                 rescue_topic: fields.rescue_topic,
@@ -711,6 +725,11 @@ mod tests {
                     restored_configs: vec![("a".into(), Some("1".into())), ("b".into(), None)],
                     recreating: Some(TopicId([2; 16])),
                     write_denied: true,
+                    write_fences: WriteFences {
+                        at_source: Some(-7),
+                        taken: Some(9),
+                        denied: vec!["User:*".into(), "User:a".into()],
+                    },
                     stop_adds: Some(Addition::Topic),
                     stopped_with_all: true,
                     last_round_made: true,

@@ -15,6 +15,7 @@ mod report;
 mod state;
 mod takeover;
 mod topics;
+mod write_fence;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -113,6 +114,7 @@ async fn check_mirror(
         acls_and_quotas::acls(&pair, report).await;
         acls_and_quotas::quotas(&pair, report).await;
         read_only::check(&pair, report).await;
+        write_fence::check(&pair, &planned, report).await;
         divergence::check(&pair, &planned, report).await;
         if plan::identity(&pair).is_none() {
             existing_topics(&pair, &planned, report).await;

@@ -153,7 +153,7 @@ impl fmt::Display for Findings {
             write!(f, "\n\n{script}")?;
         }
         if !self.scripts.is_empty() {
-            let hint = "# --for drill,failback adds the rights for drills and for the way back. --grants prints only the commands";
+            let hint = "# --for drill,failback,switch adds the rights for drills, the way back and a switch. --grants prints only the commands";
             write!(f, "\n\n{hint}")?;
         }
         Ok(())

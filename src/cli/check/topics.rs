@@ -37,7 +37,7 @@ pub(super) async fn check(pair: &Pair<'_>, planned: &MirrorTopics, report: &mut 
     if names.is_empty() {
         return;
     }
-    permissions(pair, &matched, report).await;
+    permissions(pair, &matched, planned, report).await;
     prefix::check(pair, &matched, report).await;
     let planned = planned
         .iter()
@@ -195,6 +195,7 @@ fn replication(mirror: &Mirror, destination: &Connected, report: &mut CheckRepor
 async fn permissions(
     pair: &Pair<'_>,
     matched: &BTreeMap<Arc<str>, TopicMetadata>,
+    planned: &MirrorTopics,
     report: &mut CheckReport,
 ) {
     let (mirror, source, destination) = (pair.mirror, pair.source, pair.destination);
@@ -222,8 +223,15 @@ async fn permissions(
     ];
     let to_grow = [to_write.as_slice(), &[ALTER]].concat();
     const CHECK: &str = "destination permissions";
-    check_rights(destination, CHECK, label, &settled, &to_write, report).await;
-    check_rights(destination, CHECK, label, &growing, &to_grow, report).await;
+    for (topics, mut needed) in [(settled, to_write.to_vec()), (growing, to_grow)] {
+        let (fenced, open): (Vec<_>, Vec<_>) = topics
+            .into_iter()
+            .partition(|name| planned.get(name).is_some_and(|topic| topic.has_write_fence));
+        check_rights(destination, CHECK, label, &open, &needed, report).await;
+        // Behind a write fence a broker shows no Write, whatever is granted.
+        needed.retain(|operation| *operation != WRITE);
+        check_rights(destination, CHECK, label, &fenced, &needed, report).await;
+    }
 }
 
 /// Checks the `needed` rights on `topics`. Topics with the same missing rights share a row.

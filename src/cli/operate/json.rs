@@ -42,6 +42,9 @@ struct PartitionJson<'g> {
     held_configs: BTreeMap<&'g str, Option<&'g str>>,
     /// An ACL denies Write to all users except super users, until `stop`.
     write_denied: bool,
+    /// The write fence of a switch at the source, in words, with the command that removes it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    write_fence: Option<&'g str>,
     /// The topic with the records that only the destination had.
     rescue_topic: Option<&'g str>,
     jobs: Vec<JobJson<'g>>,
@@ -146,6 +149,7 @@ pub(super) fn partitions(rows: &[Row<'_>]) -> String {
                 .map(|config| (&*config.name, config.restored_value.as_deref()))
                 .collect(),
             write_denied: row.topic.write_denied,
+            write_fence: row.mirror.write_fence.as_deref(),
             rescue_topic: row.topic.rescue_topic.as_deref(),
             jobs: row.mirror.jobs.iter().map(job).collect(),
         }

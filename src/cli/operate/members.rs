@@ -158,6 +158,7 @@ fn merge_mirror(known: &mut DescribedMirror, other: DescribedMirror) {
     }
     known.source_reachable &= other.source_reachable;
     known.error_message = known.error_message.take().or(other.error_message);
+    known.write_fence = known.write_fence.take().or(other.write_fence);
     // While the coordinator moves, two processes may report the same job.
     for job in other.jobs {
         match known.jobs.iter_mut().find(|known| known.name == job.name) {

@@ -312,6 +312,9 @@ fn append_errors(out: &mut String, gathered: &Gathered) {
         } else if let Some(message) = message {
             out.push_str(&format!("mirror {name}: {message}\n"));
         }
+        if let Some(fence) = &mirror.write_fence {
+            out.push_str(&format!("mirror {name}: {fence}\n"));
+        }
         for job in &mirror.jobs {
             if let Some(message) = &job.error_message {
                 out.push_str(&format!("mirror {name}, {}: {message}\n", job.name));

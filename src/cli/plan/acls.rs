@@ -1,8 +1,9 @@
 //! The ACLs that `run` would create and remove. Must not choose them: `domain::access::acls` does.
 
 use super::rows::{Action, Row};
-use crate::cli::survey::Pair;
+use crate::cli::survey::{Pair, state};
 use crate::domain::access::acls::{AclChanges, AclRule};
+use crate::domain::topics::write_fence::is_denial;
 
 const WHAT: &str = "acl";
 
@@ -18,8 +19,12 @@ pub(super) async fn rows(pair: &Pair<'_>) -> Vec<Row> {
     match (source, destination) {
         (Ok(Some(source)), Ok(Some(destination))) => {
             let filter = &pair.mirror.acls;
-            let changes =
+            let mut changes =
                 AclChanges::between(&source, &destination, &owned, |rule| filter.matches(rule));
+            if changes.create.iter().any(is_denial) {
+                let there = state::read(&pair.config.state, pair.source).await.ok();
+                changes.create = &changes.create - &pair.states.fence_rules(there.as_ref());
+            }
             let row = |action| move |rule: &AclRule| pair.row(WHAT, rule.to_string(), action);
             let created = changes.create.iter().map(row(Action::Create));
             let removed = changes.remove.iter().map(row(Action::Remove));

@@ -95,6 +95,7 @@ pub(in crate::cli) async fn plan(pair: &Pair<'_>, topics: &MirrorTopics) -> Exis
                 at_destination.topic_id,
                 partitions,
             ),
+            has_write_fence: earlier.has_write_fence(name),
             restored_configs: &pair
                 .states
                 .topic(mirror, name)

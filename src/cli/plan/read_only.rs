@@ -53,7 +53,12 @@ pub(super) async fn rows(pair: &Pair<'_>, topics: &MirrorTopics) -> Vec<Row> {
     }
     match proof_of_no_super_user(pair).await {
         Ok(None) => {
-            rows.extend(mirrored.map(|(name, _)| new_row(mirror, name, &there, tools)));
+            rows.extend(mirrored.map(|(name, topic)| match topic.has_write_fence {
+                true => Row::new(mirror, WHAT, rule(name).to_string(), Action::Leave).remark(
+                    "the write fence of a switch; truemirror takes it over, and removes it when you stop the topic",
+                ),
+                false => new_row(mirror, name, &there, tools),
+            }));
         }
         Ok(Some(message)) => {
             let message = format!(

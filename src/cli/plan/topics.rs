@@ -218,6 +218,7 @@ mod tests {
         let source = source();
         let topic = |factor| Topic {
             partitions: 3,
+            has_write_fence: false,
             plan: TopicPlan::Create {
                 creation: creation(3, &source, policy),
                 source: source.clone(),
@@ -258,6 +259,7 @@ mod tests {
         ]);
         let topic = |partitions, effective: &Values, own: &[(&str, &str)]| Topic {
             partitions: 3,
+            has_write_fence: false,
             plan: TopicPlan::Keep {
                 partitions,
                 source: source(),
@@ -291,6 +293,7 @@ mod tests {
     fn a_refused_topic_shows_the_reason_alone() {
         let topic = Topic {
             partitions: 3,
+            has_write_fence: false,
             plan: TopicPlan::Taken("mirror a has it".to_owned()),
         };
         assert_eq!(shown(&topic), ["refused topic t:  ->  (mirror a has it)"]);

@@ -8,7 +8,7 @@ use futures::StreamExt;
 use futures::stream;
 
 use super::{Connected, POLICY, Pair, SurveyError, state};
-use crate::coordinator::Upstream;
+use crate::coordinator::{Earlier, Upstream};
 use crate::domain::error_chain::chain;
 use crate::domain::state_topic::state::DesiredState;
 use crate::domain::topics::desired::{
@@ -34,6 +34,8 @@ pub(in crate::cli) struct Topic {
     /// Partitions at the source.
     pub(in crate::cli) partitions: i32,
     pub(in crate::cli) plan: TopicPlan,
+    /// A switch has left its write fence at the destination. `run` takes it over.
+    pub(in crate::cli) has_write_fence: bool,
 }
 
 /// The plan for a topic.
@@ -67,6 +69,14 @@ pub(in crate::cli) enum TopicPlan {
 }
 
 impl Topic {
+    fn new(partitions: i32, plan: TopicPlan) -> Self {
+        Self {
+            partitions,
+            plan,
+            has_write_fence: false,
+        }
+    }
+
     /// True if `run` would mirror the topic, and commit group offsets for it.
     pub(in crate::cli) fn is_mirrored(&self) -> bool {
         matches!(self.plan, TopicPlan::Create { .. } | TopicPlan::Keep { .. })
@@ -93,7 +103,7 @@ pub(in crate::cli) async fn plan_topics(
             let message = format!("the source reports {} for the topic", found.error);
             let plan = TopicPlan::Unknown(SurveyError::new(message, ""));
             let partitions = 0;
-            topics.insert(Arc::clone(name), Topic { partitions, plan });
+            topics.insert(Arc::clone(name), Topic::new(partitions, plan));
         }
     }
     let names: Vec<Arc<str>> = wanted.keys().cloned().collect();
@@ -145,7 +155,7 @@ pub(in crate::cli) async fn plan_topics(
         };
         match plan {
             Ok(Some(plan)) | Err(plan) => {
-                topics.insert(name, Topic { partitions, plan });
+                topics.insert(name, Topic::new(partitions, plan));
             }
             Ok(None) => missing.push((name, partitions)),
         }
@@ -155,11 +165,21 @@ pub(in crate::cli) async fn plan_topics(
             let source = &source;
             async move {
                 let plan = create(pair, &name, partitions, source).await;
-                (name, Topic { partitions, plan })
+                (name, Topic::new(partitions, plan))
             }
         })
         .buffer_unordered(VALIDATED_AT_ONCE);
     topics.extend(created.collect::<Vec<_>>().await);
+    let earlier = Earlier {
+        mirror: &mirror,
+        here: pair.states,
+        there: upstream
+            .model()
+            .zip(pair.destination.metadata.cluster_id.as_ref()),
+    };
+    for (name, topic) in &mut topics {
+        topic.has_write_fence = earlier.has_write_fence(name);
+    }
     topics
 }
 

@@ -23,7 +23,7 @@ impl Desired {
         Self {
             state: topic.desired_of(recorded),
             recreating: topic.recreating,
-            write_denied: topic.write_denied,
+            write_denied: topic.denies_writes(),
             stop_waits: topic.stop_adds.is_some(),
         }
     }

@@ -11,6 +11,7 @@ mod refusal;
 mod stops;
 mod tests;
 mod topics;
+mod write_fence;
 
 use self::topics::topic_key;
 pub use draft::Draft;

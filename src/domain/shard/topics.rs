@@ -114,6 +114,7 @@ impl Draft<'_> {
             stop_adds: old.and_then(|old| old.stop_adds),
             stopped_with_all: old.is_some_and(|old| old.stopped_with_all),
             write_denied: old.is_some_and(|old| old.write_denied),
+            write_fences: old.map(|old| old.write_fences.clone()).unwrap_or_default(),
             rescue_topic: old.and_then(|old| old.rescue_topic.clone()),
             rescue_is_open: old.is_some_and(|old| old.rescue_is_open),
             leader_epochs: old.map(|old| old.leader_epochs.clone()).unwrap_or_default(),

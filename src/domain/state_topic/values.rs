@@ -286,6 +286,8 @@ pub struct TopicValue {
     /// The ACL that denies Write to the destination topic is ours, or truemirror is about to create it. See
     /// [`read_only`](crate::domain::topics::read_only).
     pub write_denied: bool,
+    /// The write fences of switches.
+    pub write_fences: WriteFences,
     /// The last sync of group offsets after the stop is complete. From then on truemirror leaves the offsets to the clients.
     pub last_round_made: bool,
     /// The topic with the records that only the destination had before truemirror last deleted or cut this topic.
@@ -300,6 +302,17 @@ pub struct TopicValue {
     pub stop_adds: Option<Addition>,
     /// `stop --all` has stopped the topic, so the whole mirror has failed over.
     pub stopped_with_all: bool,
+}
+
+/// The write fences of a topic: ACLs that deny Write on the cluster that a switch has left. A fence has a random id, which is never 0.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct WriteFences {
+    /// The fence that the mirror has set at its source, or is about to set.
+    pub at_source: Option<i64>,
+    /// The last fence that the mirror has taken over at its destination.
+    pub taken: Option<i64>,
+    /// The principals that the mirror's ACLs deny at the destination in place of that fence. Has `User:*` until the fence itself is gone.
+    pub denied: Vec<Arc<str>>,
 }
 
 /// Partitions or a topic that the source added shortly before a stop.
@@ -346,9 +359,14 @@ impl TopicValue {
         self.restored_configs.is_empty() || self.last_round_made
     }
 
+    /// True while an ACL of the mirror denies Write at the destination.
+    pub(crate) fn denies_writes(&self) -> bool {
+        self.write_denied || !self.write_fences.denied.is_empty()
+    }
+
     /// True for a stopped topic that still has held configs or the ACL that denies Write.
     pub fn is_to_be_given_back(&self) -> bool {
-        let is_ours = !self.restored_configs.is_empty() || self.write_denied;
+        let is_ours = !self.restored_configs.is_empty() || self.denies_writes();
         self.desired == DesiredState::Stopped && is_ours && self.stop_adds.is_none()
     }
 
@@ -364,12 +382,12 @@ impl TopicValue {
             || !self.restored_configs.is_empty()
             || self.recreating.is_some()
             || self.stop_adds.is_some()
-            || self.write_denied
+            || self.denies_writes()
     }
 
     /// The displayed state of a partition with this recorded state. STOPPED shows as STOPPING until the ACL that denies Write is gone.
     pub fn shown(&self, recorded: PartitionState) -> PartitionState {
-        if recorded == PartitionState::Stopped && self.write_denied {
+        if recorded == PartitionState::Stopped && self.denies_writes() {
             PartitionState::Stopping
         } else {
             recorded

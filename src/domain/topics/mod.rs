@@ -5,3 +5,4 @@ pub mod desired;
 pub mod drill;
 pub mod read_only;
 pub mod rescue;
+pub(crate) mod write_fence;

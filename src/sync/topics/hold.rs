@@ -12,6 +12,7 @@ use super::context::Context;
 use super::describe::{
     POLLS, at_destination, at_source, count, describe, destination_configs, source_configs,
 };
+use super::hand_over::{take_over, wait_for_take_over};
 use super::step_error::{StepError, describe_refused, refused};
 use crate::domain::error_chain::chain;
 use crate::domain::state_topic::state::PartitionState;
@@ -134,6 +135,7 @@ async fn hold(
         let set: Vec<_> = missing.iter().map(|(k, v)| format!("{k}={v}")).collect();
         info!(mirror = %context.mirror, %topic, set = %set.join(" "), "topic configs held");
     }
+    Box::pin(take_over(context, topic)).await?;
     Ok(Hold {
         max_message_bytes,
         tombstones_kept: tombstones_kept(&source.effective),
@@ -163,6 +165,9 @@ async fn wait_for_hold(context: &Context, topic: &Arc<str>) -> Result<Hold, Step
     let source = source_configs(context, topic).await?;
     let known = context.record(topic).unwrap_or_default().restored_configs;
     let held = wait_until_held(context, topic, &source, &known).await?;
+    if held.is_ok() {
+        wait_for_take_over(context, topic).await?;
+    }
     let hold = |max_message_bytes| Hold {
         max_message_bytes,
         tombstones_kept: tombstones_kept(&source.in_force),

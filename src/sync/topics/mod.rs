@@ -10,6 +10,7 @@ mod create;
 mod describe;
 mod events;
 mod failed_over;
+mod hand_over;
 mod hold;
 mod others;
 mod own_configs;

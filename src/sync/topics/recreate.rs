@@ -11,6 +11,7 @@ use super::context::Context;
 use super::create::create;
 use super::describe::{POLLS, at_destination, at_source, count, wait_for_leaders};
 use super::events::Ready;
+use super::hand_over::take_over;
 use super::own_configs;
 use super::reasons::{self, begin_anew, give_up, partition_states, show_obstacle};
 use super::rescue::{Which, save_records};
@@ -121,6 +122,8 @@ async fn act(
             Next::Truncate { .. } => sleep(DRAIN).await,
         }
         let Some(there) = there else { continue };
+        // A removal first checks that truemirror may write the topic again.
+        Box::pin(take_over(context, topic)).await?;
         let deletes = matches!(step, Next::Delete { .. });
         if deletes && own_configs::record(context, topic, &remembered).await? {
             continue;
@@ -135,6 +138,7 @@ async fn act(
             states: &partitions,
             shared,
             restored_configs: &remembered.restored_configs,
+            has_write_fence: false,
         };
         let acted = match step {
             Next::Begin { .. } => Box::pin(begin(context, &subject)).await,

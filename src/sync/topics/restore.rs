@@ -8,6 +8,7 @@ use tracing::info;
 
 use super::context::Context;
 use super::describe::{POLLS, at_destination, destination_configs};
+use super::hand_over;
 use super::step_error::{StepError, refused};
 use crate::domain::state_topic::values::TopicValue;
 use crate::domain::topics::configs::{in_words, still_to_be_restored};
@@ -38,13 +39,13 @@ pub(super) async fn restore(context: &Context, topic: &Arc<str>) -> Result<(), S
     value.last_round_made = true;
     let has_configs = !value.restored_configs.is_empty();
     let restored = restore_configs(context, topic, &mut value.restored_configs).await;
-    let write_denied = value.write_denied;
-    context.write_record(topic, value).await?;
+    context.write_record(topic, value.clone()).await?;
     if has_configs && restored.is_ok() {
         info!(mirror = %context.mirror, %topic, "topic has its own configs again");
     }
     // A refused config must not keep other clients from writing.
-    if write_denied {
+    Box::pin(hand_over::lift(context, topic, &value)).await?;
+    if value.write_denied {
         let read_only = &context.read_only;
         read_only.lift(std::slice::from_ref(topic)).await?;
     }

@@ -145,6 +145,8 @@ wire_struct! {
         1004 => error_message: Option<Arc<str>> [0..],
         /// Ours: the sync jobs of the process that answers, if it coordinates the mirror.
         1005 => jobs: Vec<DescribedMirrorJob> [0..],
+        /// Ours: the write fence of a switch at the source, in words, with the command that removes it; or null.
+        1030 => write_fence: Option<Arc<str>> [0..],
     }
 }
 

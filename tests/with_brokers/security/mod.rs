@@ -5,3 +5,4 @@ pub(crate) mod connections;
 mod permissions;
 mod properties_file;
 mod read_only;
+mod write_fence;

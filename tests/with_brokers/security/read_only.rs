@@ -28,12 +28,12 @@ use crate::support::steps::{arrives, produce, reconfigure, wait_config, wait_in}
 use crate::support::{HANG, poll_until};
 
 /// The ACL that denies all users writes to a topic.
-fn deny(topic: &str) -> Rule {
+pub(super) fn deny(topic: &str) -> Rule {
     rule((TOPIC, topic, LITERAL), "*", "*", WRITE, DENY)
 }
 
 /// The ACL that allows the user `mirror` to write to a topic.
-fn allow(topic: &str) -> Rule {
+pub(super) fn allow(topic: &str) -> Rule {
     rule((TOPIC, topic, LITERAL), "mirror", "*", WRITE, ALLOW)
 }
 
@@ -51,7 +51,7 @@ fn configured(
 }
 
 /// A producer that logs in as `mirror`.
-async fn stranger(cluster: &KafkaCluster) -> Producer {
+pub(super) async fn stranger(cluster: &KafkaCluster) -> Producer {
     let login = [
         ("security.protocol", "SASL_PLAINTEXT"),
         ("sasl.mechanism", "PLAIN"),
@@ -66,7 +66,7 @@ async fn stranger(cluster: &KafkaCluster) -> Producer {
 }
 
 /// The record is refused for want of a right.
-async fn assert_refused(producer: &Producer, topic: &str) {
+pub(super) async fn assert_refused(producer: &Producer, topic: &str) {
     let outcome = producer.try_produce(topic, 0, &records(7, 1)).await;
     let error = outcome[0].as_ref().expect_err("the record was taken");
     assert!(error.contains("opic authorization failed"), "{error}");

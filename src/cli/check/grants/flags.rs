@@ -27,10 +27,10 @@ impl GrantFlags {
                 .help("Print only the commands that grant all rights of this configuration"),
             flag("for")
                 .value_name("WORK")
-                .value_parser(["drill", "failback"])
+                .value_parser(["drill", "failback", "switch"])
                 .value_delimiter(',')
                 .action(ArgAction::Append)
-                .help("Also grant the rights for drills, or for the way back after a failover"),
+                .help("Also grant the rights for drills, for the way back after a failover, or for a switch"),
             flag("side")
                 .value_name("SIDE")
                 .value_parser(["source", "destination"])
@@ -64,6 +64,7 @@ impl GrantFlags {
             extras: Extras {
                 drill: is_for("drill"),
                 failback: is_for("failback"),
+                switch: is_for("switch"),
             },
             side: text("side").map(|side| match side.as_str() {
                 "source" => Side::Source,

@@ -51,6 +51,8 @@ pub(super) struct Extras {
     pub(super) drill: bool,
     /// The configuration that `truemirror reverse` prints, and the first direction after it.
     pub(super) failback: bool,
+    /// `truemirror switch --fence --raise-epochs`, and the hand-over of its write fence.
+    pub(super) switch: bool,
 }
 
 /// Our principal on one cluster.
@@ -152,6 +154,10 @@ impl Direction<'_> {
         if mirror.quotas.sync {
             rights.add_on_cluster(&[DESCRIBE_CONFIGS]);
         }
+        // The ACLs of the write fence.
+        if self.extras.switch {
+            rights.add_on_cluster(&[ALTER]);
+        }
         if self.extras.drill {
             rights.add(Kind::Topic, &[of_drills()], ORIGINAL);
             rights.add(Kind::Topic, &[of_drills()], &[CREATE, WRITE, DELETE]);
@@ -195,7 +201,9 @@ impl Direction<'_> {
         };
         rights.add_on_cluster(markers);
         rights.add_on_cluster(&[DESCRIBE_CONFIGS]);
-        if !mirror.acls.is_empty() || mirror.read_only == ReadOnlyPolicy::Acl {
+        // A switch raises epochs by elections, and its way back replaces the ACLs of the write fence.
+        if !mirror.acls.is_empty() || mirror.read_only == ReadOnlyPolicy::Acl || self.extras.switch
+        {
             rights.add_on_cluster(&[ALTER]);
         }
         if mirror.quotas.sync {
@@ -286,7 +294,7 @@ mod tests {
         let more = "include = [\".*\", \"t\"]\n[mirror.policy]\non_divergence = \"recreate\"\n";
         let drill = Extras {
             drill: true,
-            failback: false,
+            ..Extras::default()
         };
         let source = vec![
             "Create Write Read Delete Describe DescribeConfigs --topic truemirror-drill- prefixed",
@@ -306,8 +314,8 @@ mod tests {
     fn the_way_back_makes_the_source_a_destination_with_rescue_topics() {
         let more = "include = [\"t\", \"p-.*\"]\n[mirror.groups]\ninclude = [\"g-.*\"]\n";
         let failback = Extras {
-            drill: false,
             failback: true,
+            ..Extras::default()
         };
         let destination = vec![
             "COPY --topic t",
@@ -321,6 +329,27 @@ mod tests {
         let rescue = "Create Write Read Describe --topic 't.diverged.' prefixed";
         source.insert(3, rescue);
         let found = short(more, failback, Version::Current);
+        assert_eq!(found, [source, destination]);
+    }
+
+    #[test]
+    fn a_switch_changes_acls_on_both_clusters_and_reads_both_state_topics() {
+        let switch = Extras {
+            switch: true,
+            ..Extras::default()
+        };
+        let source = vec![
+            "Read Describe DescribeConfigs --topic t",
+            "Read Describe --topic __mirror_state",
+            "Alter --cluster",
+        ];
+        let destination = vec![
+            "COPY --topic t",
+            "Create Write Read Describe DescribeConfigs --topic __mirror_state",
+            "Read --group truemirror",
+            "Describe Alter ClusterAction DescribeConfigs --cluster",
+        ];
+        let found = short(NO_GROUPS, switch, Version::Before3_8);
         assert_eq!(found, [source, destination]);
     }
 

@@ -6,12 +6,13 @@ use super::needed::Version;
 use super::rights::{Kind, Rights};
 use super::scope::Scope;
 use crate::cli::survey::Connected;
+use crate::domain::topics::read_only::rule;
 use crate::kafka::acls;
 use crate::kafka::admin::describe_groups;
 use crate::kafka::connection::Connection;
 use crate::kafka::group_configs::knows_group_configs;
 use crate::kafka::permissions::{
-    ALTER, DESCRIBE, Operation, READ, allowed, lacks, takes_markers_with_alter,
+    ALTER, DESCRIBE, Operation, READ, WRITE, allowed, lacks, takes_markers_with_alter,
 };
 use crate::wire::error_code::ErrorCode;
 
@@ -63,7 +64,17 @@ async fn lacks_on_topics(connected: &Connected, needed: &Needed<'_>) -> bool {
     };
     let names = examples(needed);
     let found = allowed(&connection, &names, connected.timeout).await;
-    let found = found.unwrap_or_default();
+    let mut found = found.unwrap_or_default();
+    // A write fence hides Write, and no grant helps against it.
+    if found.values().any(|bits| lacks(*bits, WRITE)) {
+        let like = rule(&"".into());
+        let fences = acls::describe_acls_like(&connection, &like, true, connected.timeout).await;
+        for fence in fences.unwrap_or_default() {
+            if let Some(bits) = found.get_mut(&fence.resource_name) {
+                *bits |= 1_i32 << WRITE.1;
+            }
+        }
+    }
     names.iter().zip(needed).any(|(name, (_, operations))| {
         let bits = found.get(name);
         bits.is_some_and(|bits| lacks_one(*bits, operations))

@@ -1,0 +1,38 @@
+//! Checks that a mirror can take over the write fence that a switch has left at its destination. Must not change an ACL.
+
+use std::sync::Arc;
+
+use super::permissions::{ALTER, lacks};
+use super::report::{CheckReport, some};
+use crate::cli::survey::Pair;
+use crate::cli::survey::topics::MirrorTopics;
+use crate::kafka::cluster::Side;
+
+const CHECK: &str = "write fence";
+
+/// Adds a row if a topic has a fence.
+pub(super) async fn check(pair: &Pair<'_>, planned: &MirrorTopics, report: &mut CheckReport) {
+    let fenced: Vec<&Arc<str>> = planned
+        .iter()
+        .filter(|(_, topic)| topic.has_write_fence)
+        .map(|(name, _)| name)
+        .collect();
+    if fenced.is_empty() {
+        return;
+    }
+    let (mirror, destination) = (&pair.mirror.name, pair.destination);
+    let found = format!(
+        "the write fence of a switch hides at the destination whether truemirror has Write on {}",
+        some(&fenced)
+    );
+    match destination.rights().await {
+        Ok(rights) if lacks(rights, ALTER) => report.fail(
+            CHECK,
+            mirror,
+            format!("{found}; Alter on the cluster is missing to take it over"),
+            destination.tools.grant(&["Alter"], &["--cluster"]),
+        ),
+        Ok(_) => report.ok(CHECK, mirror, format!("{found}; run takes it over")),
+        Err(error) => report.refused(CHECK, mirror, Side::Destination, error),
+    }
+}

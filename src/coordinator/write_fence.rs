@@ -1,0 +1,86 @@
+//! Reads and writes the records of write fences, which are in the state topics of both clusters. Must not read or change ACLs.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use super::earlier::Earlier;
+use super::handle::{Handle, Unavailable};
+use super::model::ReadModel;
+use crate::domain::access::acls::AclRule;
+use crate::domain::state_topic::state::DesiredState;
+use crate::domain::state_topic::values::{MirrorValue, TopicValue};
+use crate::domain::topics::read_only::rule;
+use crate::domain::topics::write_fence::{FenceChange, denial, is_taking_over};
+
+type Topics = BTreeMap<Arc<str>, TopicValue>;
+
+impl ReadModel {
+    /// The records of the topics of all mirrors.
+    pub(crate) fn topics_of_all(&self) -> Vec<(Arc<str>, TopicValue)> {
+        let mirrors = self.mirrors().into_keys();
+        mirrors.flat_map(|mirror| self.topics(&mirror)).collect()
+    }
+
+    /// The ACLs at a source that belong to write fences. `self` is the destination's state topic, and `there` is the source's.
+    pub(crate) fn fence_rules(&self, there: Option<&Self>) -> BTreeSet<AclRule> {
+        let mut rules = BTreeSet::new();
+        for (topic, record) in self.topics_of_all() {
+            rules.extend(record.write_fences.at_source.map(|_| rule(&topic)));
+        }
+        for (topic, record) in there.map(Self::topics_of_all).unwrap_or_default() {
+            let fences = record.write_fences;
+            rules.extend(fences.denied.iter().map(|one| denial(&topic, one)));
+            if record.write_denied && fences.taken.is_some() {
+                rules.insert(rule(&topic));
+            }
+        }
+        rules
+    }
+}
+
+impl Earlier<'_> {
+    /// The id of the write fence that a switch in the other direction has left at the destination, unless the mirror with this `record`
+    /// has taken it over.
+    pub(crate) fn fence_to_take(&self, topic: &Arc<str>, record: &TopicValue) -> Option<i64> {
+        let (there, destination) = self.there?;
+        let mirrors = there.mirrors().into_iter();
+        mirrors
+            .filter(|(_, mirror)| mirror.source_cluster_id == *destination)
+            .filter_map(|(name, _)| there.topic(&name, topic))
+            .filter(|theirs| theirs.desired == DesiredState::Stopped)
+            .find_map(|theirs| theirs.write_fences.at_source)
+            .filter(|id| record.write_fences.taken != Some(*id))
+    }
+
+    /// True while the mirror must take a write fence over before it can write to the topic.
+    pub(crate) fn has_write_fence(&self, topic: &Arc<str>) -> bool {
+        let record = self.here.topic(self.mirror, topic).unwrap_or_default();
+        is_taking_over(&record) || self.fence_to_take(topic, &record).is_some()
+    }
+}
+
+impl Handle {
+    /// The records of a mirror that this process coordinates, and of its topics, at one moment. The response gives the right to decide by
+    /// them.
+    pub(crate) async fn records_here(
+        &self,
+        mirror: &Arc<str>,
+    ) -> Result<(Option<MirrorValue>, Topics), Unavailable> {
+        self.decide(mirror, |draft, mirror| {
+            (draft.mirror(mirror).cloned(), draft.all_topics(mirror))
+        })
+        .await
+    }
+
+    /// Changes the records of write fences. See `Draft::change_fences`.
+    pub(crate) async fn record_fences(
+        &self,
+        mirror: &Arc<str>,
+        changes: Vec<(Arc<str>, FenceChange)>,
+    ) -> Result<Topics, Unavailable> {
+        self.decide(mirror, move |draft, mirror| {
+            draft.change_fences(mirror, changes)
+        })
+        .await
+    }
+}

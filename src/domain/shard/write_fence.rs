@@ -1,0 +1,35 @@
+//! Records write fences in the records of their topics. Must not create ACLs.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use super::Draft;
+use crate::domain::state_topic::values::TopicValue;
+use crate::domain::topics::write_fence::FenceChange;
+
+impl Draft<'_> {
+    /// The new records of all topics of a mirror that the log has.
+    pub(crate) fn all_topics(&self, mirror: &Arc<str>) -> BTreeMap<Arc<str>, TopicValue> {
+        let names = self.shard.topics_of(mirror).map(|(name, _)| name);
+        names
+            .filter_map(|name| Some((Arc::clone(name), self.topic(mirror, name)?.clone())))
+            .collect()
+    }
+
+    /// Changes the records of topics, and returns the new records. Leaves out an unknown topic, and a topic whose stop came first.
+    pub(crate) fn change_fences(
+        &mut self,
+        mirror: &Arc<str>,
+        changes: Vec<(Arc<str>, FenceChange)>,
+    ) -> BTreeMap<Arc<str>, TopicValue> {
+        let mut changed = BTreeMap::new();
+        for (topic, change) in changes {
+            self.update_topic(mirror, &topic, |new| {
+                if change.apply(new) {
+                    changed.insert(Arc::clone(&topic), new.clone());
+                }
+            });
+        }
+        changed
+    }
+}

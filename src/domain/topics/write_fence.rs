@@ -1,0 +1,312 @@
+//! The write fence of a switch: an ACL that denies Write on a source topic to all users. Decides when it stays, and how a mirror into
+//! that cluster takes it over. Must not send requests.
+//!
+//! Each fence has a random id. The mirror that takes a fence over records this id, and the mirror that set the fence then drops its
+//! record. So exactly one mirror removes the ACL, and no mirror takes the fence of a later switch for an earlier one.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use super::read_only::rule;
+use crate::domain::access::acls::{AclRule, Operation, PatternType, Permission, ResourceType};
+use crate::domain::state_topic::state::{DesiredState, PartitionState};
+use crate::domain::state_topic::values::TopicValue;
+
+/// The principal of all users.
+pub(crate) const EVERYBODY: &str = "User:*";
+
+/// The ACL that denies Write on a topic to one principal.
+pub(crate) fn denial(topic: &Arc<str>, principal: &Arc<str>) -> AclRule {
+    AclRule {
+        principal: Arc::clone(principal),
+        ..rule(topic)
+    }
+}
+
+/// True for an ACL of [`denial`].
+pub(crate) fn is_denial(rule: &AclRule) -> bool {
+    *rule == denial(&rule.resource_name, &rule.principal)
+}
+
+/// True while the mirror has recorded a fence at its destination as its own, and has not removed the ACL for all users yet.
+pub(crate) fn is_taking_over(topic: &TopicValue) -> bool {
+    let mut denied = topic.write_fences.denied.iter();
+    denied.any(|principal| &**principal == EVERYBODY)
+}
+
+/// True if the mirror may take a fence over. The stop of such a topic has not removed its ACLs yet.
+pub(crate) fn may_take_over(topic: &TopicValue) -> bool {
+    topic.desired_of(PartitionState::Unknown) != DesiredState::Stopped
+}
+
+/// A change of the record of a topic.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum FenceChange {
+    /// The mirror is about to create the fence with this id at its source.
+    Set(i64),
+    /// The fence at the source is gone, or belongs to another mirror.
+    Forget,
+    /// The fence with this id at the destination becomes the ACL of `read_only = "acl"`.
+    Adopt(i64),
+    /// ACLs for these principals replace the fence with this id at the destination. There are none if the fence is gone.
+    Replace(i64, Vec<Arc<str>>),
+    /// The ACL for all users is removed at the destination.
+    Replaced,
+    /// The ACLs that replaced the fence are removed.
+    Lifted,
+}
+
+impl FenceChange {
+    /// Changes the record. False if a stop came first: nobody would remove the ACLs.
+    pub(crate) fn apply(self, topic: &mut TopicValue) -> bool {
+        match self {
+            Self::Set(_) if topic.desired == DesiredState::Stopped => return false,
+            Self::Adopt(_) | Self::Replace(..) if !may_take_over(topic) => return false,
+            Self::Set(id) => topic.write_fences.at_source = Some(id),
+            Self::Forget => topic.write_fences.at_source = None,
+            Self::Adopt(id) => {
+                topic.write_fences.taken = Some(id);
+                topic.write_denied = true;
+            }
+            Self::Replace(id, principals) => {
+                let fences = &mut topic.write_fences;
+                fences.taken = Some(id);
+                fences.denied.extend(principals);
+                fences.denied.sort();
+                fences.denied.dedup();
+            }
+            Self::Replaced => topic.write_fences.denied.retain(|one| &**one != EVERYBODY),
+            Self::Lifted => topic.write_fences.denied.clear(),
+        }
+        true
+    }
+}
+
+/// The state of a recorded fence at the source.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum FenceState {
+    /// A mirror into the source has taken the fence over. Only its record is left to remove.
+    Taken,
+    /// The fence belongs to a running switch.
+    Switching,
+    /// The topic is stopped. The fence stays.
+    Standing,
+    /// The topic is mirrored again, or its switch has given up. The fence must go.
+    Abandoned,
+}
+
+impl FenceState {
+    pub(crate) fn of(desired: DesiredState, is_switching: bool, is_taken: bool) -> Self {
+        match desired {
+            _ if is_taken => Self::Taken,
+            DesiredState::Stopped => Self::Standing,
+            _ if is_switching => Self::Switching,
+            DesiredState::Mirroring | DesiredState::Paused => Self::Abandoned,
+        }
+    }
+}
+
+/// The principals that a cluster's ACLs allow to write to a topic, without truemirror's own.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(crate) struct Writers {
+    /// The named principals. Leaves out a principal that an administrator has denied already.
+    pub(crate) named: Vec<Arc<str>>,
+    /// An ACL allows all users to write. No DENY keeps them out and lets truemirror in.
+    pub(crate) has_wildcard: bool,
+}
+
+/// The ACLs of a cluster, by resource.
+#[derive(Debug, Default)]
+pub(crate) struct ClusterAcls {
+    by_topic: BTreeMap<Arc<str>, Vec<AclRule>>,
+    /// On a prefix of topics, or on all topics.
+    wide: Vec<AclRule>,
+    on_cluster: Vec<AclRule>,
+}
+
+impl ClusterAcls {
+    pub(crate) fn new(rules: BTreeSet<AclRule>) -> Self {
+        let mut acls = Self::default();
+        for rule in rules {
+            let name = Arc::clone(&rule.resource_name);
+            match (rule.resource_type, rule.pattern_type) {
+                (ResourceType::Topic, PatternType::Literal) if &*name != "*" => {
+                    acls.by_topic.entry(name).or_default().push(rule);
+                }
+                (ResourceType::Topic, _) => acls.wide.push(rule),
+                (ResourceType::Cluster, _) => acls.on_cluster.push(rule),
+                _ => {}
+            }
+        }
+        acls
+    }
+
+    /// The ACLs that apply to a topic.
+    pub(crate) fn on_topic(&self, topic: &str) -> Vec<&AclRule> {
+        let wide = self.wide.iter().filter(|rule| rule.is_about_topic(topic));
+        let own = self.by_topic.get(topic).into_iter().flatten();
+        own.chain(wide).collect()
+    }
+
+    /// True if an ACL denies Write on exactly this topic to all users.
+    pub(crate) fn has_fence(&self, topic: &Arc<str>) -> bool {
+        let own = self.by_topic.get(topic);
+        own.is_some_and(|rules| rules.contains(&rule(topic)))
+    }
+
+    /// The other writers of a topic. Processes can have different principals, and brokers can map names. So besides `configured`, each
+    /// principal counts as truemirror's that may write the state topic and has the right for control records on the cluster.
+    pub(crate) fn writers(
+        &self,
+        topic: &Arc<str>,
+        state_topic: &str,
+        configured: Option<&str>,
+    ) -> Writers {
+        let on_topic = self.on_topic(topic);
+        let mut writers = allowed(&on_topic, &[Operation::Write]);
+        let has_wildcard = writers.remove(EVERYBODY);
+        let is_named = configured.is_some_and(|principal| writers.remove(principal));
+        let may = |rules: &[&AclRule], operations: &[Operation], principal: &str| {
+            let allowed = allowed(rules, operations);
+            // With allow.everyone.if.no.acl.found, a resource without ACLs does not tell principals apart.
+            (rules.is_empty() && !is_named)
+                || allowed.contains(principal)
+                || allowed.contains(EVERYBODY)
+        };
+        let on_state = self.on_topic(state_topic);
+        let on_cluster: Vec<&AclRule> = self.on_cluster.iter().collect();
+        let markers = [Operation::Alter, Operation::ClusterAction];
+        let others = writers.into_iter().filter(|principal| {
+            let is_ours = may(&on_state, &[Operation::Write], principal)
+                && may(&on_cluster, &markers, principal);
+            !is_ours && !on_topic.contains(&&denial(topic, principal))
+        });
+        Writers {
+            named: others.collect(),
+            has_wildcard,
+        }
+    }
+}
+
+/// The principals that these ACLs allow one of the operations.
+fn allowed(rules: &[&AclRule], operations: &[Operation]) -> BTreeSet<Arc<str>> {
+    let fitting = rules.iter().filter(|rule| {
+        rule.permission == Permission::Allow
+            && (rule.operation == Operation::All || operations.contains(&rule.operation))
+    });
+    fitting.map(|rule| Arc::clone(&rule.principal)).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// `principal operation resource`, with `!` in front for a DENY. `@` is the cluster, and a name that ends with `-` is a prefix.
+    fn acl(text: &str) -> AclRule {
+        let words: Vec<&str> = text.trim_start_matches('!').split(' ').collect();
+        AclRule {
+            resource_type: match words[2] {
+                "@" => ResourceType::Cluster,
+                _ => ResourceType::Topic,
+            },
+            resource_name: words[2].into(),
+            pattern_type: match words[2].ends_with('-') {
+                true => PatternType::Prefixed,
+                false => PatternType::Literal,
+            },
+            principal: format!("User:{}", words[0]).into(),
+            host: "*".into(),
+            operation: Operation::from_name(words[1]).unwrap(),
+            permission: match text.starts_with('!') {
+                true => Permission::Deny,
+                false => Permission::Allow,
+            },
+        }
+    }
+
+    fn acls(text: &str) -> ClusterAcls {
+        ClusterAcls::new(text.split(", ").map(acl).collect())
+    }
+
+    #[test]
+    fn all_writers_but_truemirror_are_denied() {
+        let ours = "tm all t-1, tm write state, tm alter @";
+        for (more, configured, named, has_wildcard) in [
+            ("a read t-1, b write other", "tm", "", false),
+            ("a write t-1, b all t-, c write *", "tm", "abc", false),
+            // The brokers map the name of the certificate.
+            ("a write t-1", "CN=tm", "a", false),
+            ("two write *, two cluster_action @", "tm", "", false),
+            ("a write t-1, !a write t-1, b write t-1", "tm", "b", false),
+            ("* write t-, a write t-1", "tm", "a", true),
+        ] {
+            let configured = format!("User:{configured}");
+            let all = acls(&format!("{ours}, !* write t-1, {more}"));
+            let named = named.chars().map(|name| format!("User:{name}").into());
+            let wanted = Writers {
+                named: named.collect(),
+                has_wildcard,
+            };
+            let found = all.writers(&"t-1".into(), "state", Some(&configured));
+            assert_eq!(found, wanted, "{more}");
+        }
+    }
+
+    #[test]
+    fn without_acls_on_the_state_topic_only_the_configured_name_tells_truemirror() {
+        let all = acls("tm write t, a write t");
+        let named = |configured| all.writers(&"t".into(), "state", configured).named;
+        assert_eq!(named(Some("User:tm")), [Arc::<str>::from("User:a")]);
+        assert!(named(None).is_empty());
+    }
+
+    #[test]
+    fn a_fence_is_the_denial_for_all_users_on_one_topic() {
+        let all = acls("!* write a, !u write b, !* write c-, * write d");
+        let found = ["a", "b", "c-", "d"].map(|topic| all.has_fence(&topic.into()));
+        assert_eq!(found, [true, false, false, false]);
+        assert_eq!(all.on_topic("c-1").len(), 1);
+        assert!(all.on_topic("e").is_empty());
+        let denials = ["!* write a", "!u write b", "!* write c-", "* write d"];
+        let found = denials.map(|text| is_denial(&acl(text)));
+        assert_eq!(found, [true, true, false, false]);
+    }
+
+    #[test]
+    fn a_fence_stays_only_in_a_switch_or_on_a_stopped_topic() {
+        use DesiredState::{Mirroring, Paused, Stopped};
+        for (desired, is_switching, is_taken, wanted) in [
+            (Mirroring, true, false, FenceState::Switching),
+            (Mirroring, false, false, FenceState::Abandoned),
+            (Paused, false, false, FenceState::Abandoned),
+            (Stopped, false, false, FenceState::Standing),
+            (Stopped, true, false, FenceState::Standing),
+            (Stopped, false, true, FenceState::Taken),
+            // The mirror was down during the whole way back.
+            (Mirroring, false, true, FenceState::Taken),
+        ] {
+            assert_eq!(FenceState::of(desired, is_switching, is_taken), wanted);
+        }
+    }
+
+    #[test]
+    fn a_topic_is_not_stopped_before_the_replaced_fence_is_lifted() {
+        let mut topic = TopicValue::default();
+        let replace = || FenceChange::Replace(7, vec!["User:a".into(), EVERYBODY.into()]);
+        assert!(replace().apply(&mut topic) && is_taking_over(&topic));
+        assert!(FenceChange::Replaced.apply(&mut topic) && !is_taking_over(&topic));
+        topic.desired = DesiredState::Stopped;
+        let before = topic.clone();
+        for late in [replace(), FenceChange::Adopt(8), FenceChange::Set(9)] {
+            assert!(!late.apply(&mut topic));
+        }
+        assert_eq!(topic, before);
+        let stopped = PartitionState::Stopped;
+        assert_eq!(topic.shown(stopped), PartitionState::Stopping);
+        assert!(topic.is_to_be_given_back() && topic.is_unfinished());
+        assert!(FenceChange::Lifted.apply(&mut topic));
+        assert_eq!(topic.shown(stopped), stopped);
+        assert!(!topic.is_unfinished());
+        assert_eq!(topic.write_fences.taken, Some(7));
+    }
+}

@@ -1,0 +1,227 @@
+//! Takes over the write fence that a switch in the other direction has left at the destination: truemirror can write then, and clients
+//! still cannot. Must not decide whom to deny: `domain::topics::write_fence` does.
+//!
+//! A super user with `read_only = "acl"` keeps the ACL as its own. Otherwise ACLs for the named writers replace the ACL for all users.
+//! They are in force before that ACL goes, so clients find no gap. The stop of the topic removes them.
+
+use std::collections::BTreeMap;
+use std::slice::from_ref;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep};
+use tracing::{info, warn};
+
+use super::context::Context;
+use super::describe::POLLS;
+use super::step_error::StepError;
+use crate::coordinator::Earlier;
+use crate::domain::access::acls::AclRule;
+use crate::domain::state_topic::values::TopicValue;
+use crate::domain::topics::read_only::{ReadOnlyPolicy, topic_of};
+use crate::domain::topics::write_fence::{
+    ClusterAcls, EVERYBODY, FenceChange, denial, is_taking_over, may_take_over,
+};
+use crate::domain::types::BrokerId;
+use crate::host::random::random;
+use crate::kafka::cluster::Lane;
+use crate::kafka::permissions::{WRITE, allowed, lacks};
+use crate::sync::acl_error::AclError;
+use crate::sync::denials::Denials;
+
+/// How long other processes wait for the mirror's coordinator. After that, the step is retried.
+const DEADLINE: Duration = Duration::from_secs(30);
+
+type Records = BTreeMap<Arc<str>, TopicValue>;
+
+fn denials(context: &Context) -> Denials<'_> {
+    Denials {
+        cluster: &context.destination,
+        timeout: context.request_timeout,
+    }
+}
+
+/// Reads the state topics of both clusters.
+fn read<T>(context: &Context, read: impl FnOnce(Earlier<'_>) -> T) -> T {
+    let destination = context.destination.cluster_id();
+    read(Earlier {
+        mirror: &context.mirror,
+        here: context.states.model(),
+        there: context.upstream.model().zip(destination.as_ref()),
+    })
+}
+
+fn is_fenced(context: &Context, topic: &Arc<str>) -> bool {
+    read(context, |both| both.has_write_fence(topic))
+}
+
+/// Takes over the fence of this topic, if it has one. The same requests take over the fences of all other topics that the mirror has
+/// begun with.
+pub(super) async fn take_over(context: &Context, topic: &Arc<str>) -> Result<(), StepError> {
+    if !is_fenced(context, topic) {
+        return Ok(());
+    }
+    let (states, mirror) = (&context.states, &context.mirror);
+    let begun = states.begin_topic(Arc::clone(mirror), Arc::clone(topic));
+    begun.await?;
+    let _turn = context.read_only.exclusive_turn().await;
+    let (mut new, mut open) = (Vec::new(), Records::new());
+    let mut is_stopped = false;
+    let (_, records) = states.records_here(mirror).await?;
+    for (name, record) in records {
+        let fence = read(context, |both| both.fence_to_take(&name, &record));
+        if !may_take_over(&record) {
+            is_stopped |= name == *topic;
+        } else if is_taking_over(&record) {
+            // An earlier attempt was interrupted.
+            open.insert(name, record);
+        } else if let Some(id) = fence.filter(|_| context.rival(&name).is_none()) {
+            new.push((name, id));
+        }
+    }
+    if is_stopped {
+        return Err(StepError::Unreached("the topic is stopped".into()));
+    }
+    if !new.is_empty() {
+        open.extend(record_as_ours(context, new).await?);
+    }
+    open.retain(|_, record| is_taking_over(record));
+    if open.is_empty() {
+        return Ok(());
+    }
+    replace(context, open).await
+}
+
+/// Records these fences as the mirror's, with the principals to deny. Returns the new records.
+async fn record_as_ours(
+    context: &Context,
+    fences: Vec<(Arc<str>, i64)>,
+) -> Result<Records, StepError> {
+    let acls = match denials(context).all_acls().await {
+        Err(AclError::NoAuthorizer(_)) => ClusterAcls::default(),
+        acls => acls?,
+    };
+    let fenced = fences.iter().find(|(topic, _)| acls.has_fence(topic));
+    let adopts = match fenced {
+        Some((topic, _)) if context.read_only.policy() == ReadOnlyPolicy::Acl => {
+            may_write(context, topic).await?
+        }
+        _ => false,
+    };
+    let configured = context.destination.tools().own_principal();
+    let (mut changes, mut unprotected) = (Vec::new(), Vec::new());
+    for (topic, id) in fences {
+        let change = if !acls.has_fence(&topic) {
+            // An operator has removed the fence.
+            FenceChange::Replace(id, Vec::new())
+        } else if adopts {
+            FenceChange::Adopt(id)
+        } else {
+            let mut writers = acls.writers(&topic, &context.state_topic, configured.as_deref());
+            if writers.has_wildcard {
+                unprotected.push(Arc::clone(&topic));
+            }
+            writers.named.push(EVERYBODY.into());
+            FenceChange::Replace(id, writers.named)
+        };
+        changes.push((topic, change));
+    }
+    let (states, mirror) = (&context.states, &context.mirror);
+    let records = states.record_fences(mirror, changes).await?;
+    if adopts {
+        info!(%mirror, topics = records.len(), "write fence taken over as the ACL of read_only = \"acl\"");
+    }
+    if !unprotected.is_empty() {
+        warn!(
+            %mirror, topics = ?unprotected,
+            "truemirror removes the write fence to copy into these topics, and an ACL allows User:* to write to them. An old producer \
+             can write again, and its partition then becomes FAILED. Allow Write only to named principals, or make truemirror a super \
+             user and set mirror.read_only = \"acl\""
+        );
+    }
+    Ok(records)
+}
+
+/// True if every broker lets us write to a topic that has a fence. Only super users may.
+async fn may_write(context: &Context, topic: &Arc<str>) -> Result<bool, StepError> {
+    let known = context.destination.leaders();
+    let brokers: Vec<BrokerId> = known.brokers.keys().copied().collect();
+    for broker in &brokers {
+        let connection = context.destination.broker(*broker, Lane::Control).await?;
+        let rights = allowed(&connection, from_ref(topic), context.request_timeout).await?;
+        if rights.get(topic).is_none_or(|bits| lacks(*bits, WRITE)) {
+            return Ok(false);
+        }
+    }
+    Ok(!brokers.is_empty())
+}
+
+/// The recorded ACLs of a topic.
+fn rules_of(topic: &Arc<str>, record: &TopicValue) -> Vec<AclRule> {
+    let denied = record.write_fences.denied.iter();
+    denied.map(|principal| denial(topic, principal)).collect()
+}
+
+/// Denies the named writers of these topics, and then removes the ACLs for all users.
+async fn replace(context: &Context, topics: Records) -> Result<(), StepError> {
+    let (for_all, named): (Vec<AclRule>, Vec<AclRule>) = topics
+        .iter()
+        .flat_map(|(topic, record)| rules_of(topic, record))
+        .partition(|rule| topic_of(rule).is_some());
+    let (states, mirror) = (&context.states, &context.mirror);
+    let denials = denials(context);
+    denials.create(&named).await?;
+    denials.wait_until_applied(&named).await?;
+    // The wait can have taken long. Only the coordinator removes the fence.
+    states.records_here(mirror).await?;
+    denials.remove(&for_all).await?;
+    let changes: Vec<_> = topics
+        .into_keys()
+        .map(|topic| (topic, FenceChange::Replaced))
+        .collect();
+    states.record_fences(mirror, changes).await?;
+    info!(
+        %mirror, topics = for_all.len(), acls = named.len(),
+        "write fence taken over: ACLs deny Write to the other writers until the topics are stopped"
+    );
+    Ok(())
+}
+
+/// Waits until the mirror's coordinator has taken over the fence of this topic, if it has one.
+pub(super) async fn wait_for_take_over(
+    context: &Context,
+    topic: &Arc<str>,
+) -> Result<(), StepError> {
+    let deadline = Instant::now() + DEADLINE;
+    let mut polls = 0_u32;
+    while is_fenced(context, topic) {
+        if Instant::now() >= deadline {
+            return Err(StepError::Waiting(
+                "the process that coordinates the mirror has not taken over the write fence yet"
+                    .into(),
+            ));
+        }
+        polls = polls.saturating_add(1);
+        sleep(POLLS.pause(polls, random())).await;
+    }
+    Ok(())
+}
+
+/// Removes the ACLs that replaced the fence of a stopped topic, and then their record.
+pub(super) async fn lift(
+    context: &Context,
+    topic: &Arc<str>,
+    record: &TopicValue,
+) -> Result<(), StepError> {
+    let rules = rules_of(topic, record);
+    if rules.is_empty() {
+        return Ok(());
+    }
+    let _turn = context.read_only.shared_turn().await;
+    denials(context).remove(&rules).await?;
+    let (states, mirror) = (&context.states, &context.mirror);
+    let changes = vec![(Arc::clone(topic), FenceChange::Lifted)];
+    states.record_fences(mirror, changes).await?;
+    info!(%mirror, %topic, "clients can write again: truemirror removed the ACLs of the write fence");
+    Ok(())
+}

@@ -1,0 +1,94 @@
+//! The write fence of `switch --fence`, and its hand-over to the way back. At the fenced cluster truemirror is the user `copier`, and the
+//! producer is the user `mirror`. Neither is a super user.
+
+use crate::security::acls::{
+    ALL, ALLOW, CLUSTER, DENY, GROUP, LITERAL, TOPIC, WRITE, all, create, guarded_pair, read, rule,
+};
+use crate::security::read_only::{allow, assert_refused, deny, stranger};
+use crate::support::daemon::{Daemon, config};
+use crate::support::kafka::unique;
+use crate::support::operate::{check, done, refused};
+use crate::support::poll_until;
+use crate::support::producer::records;
+use crate::support::security::{PASSWORD, add_scram_user, secret_file};
+use crate::support::status::wait_mirrored;
+use crate::support::steps::{arrives, produce};
+
+const SWITCH: [&str; 6] = ["switch", "--mirror", "test", "--all", "--yes", "--fence"];
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_producer_is_refused_from_the_switch_to_the_switch_back() {
+    let turn = guarded_pair().await;
+    let (home, standby) = (turn.destination, turn.source);
+    let topic = unique("fenced");
+    home.create_topic(&topic, 1, 1, &[]).await;
+    add_scram_user(home, "copier", PASSWORD).await;
+    let resources = [(TOPIC, "*"), (GROUP, "*"), (CLUSTER, "kafka-cluster")];
+    let rights =
+        resources.map(|(kind, name)| rule((kind, name, LITERAL), "copier", "*", ALL, ALLOW));
+    create(home, &[&rights[..], &[allow(&topic)]].concat()).await;
+    let granted = all(home).await;
+    let directory = tempfile::tempdir().unwrap();
+    let file = secret_file(directory.path(), PASSWORD);
+    let login = |table: &str| {
+        format!(
+            "[{table}.security]\nprotocol = \"SASL_PLAINTEXT\"\nsasl_mechanism = \"SCRAM-SHA-256\"\nusername = \"copier\"\npassword_file = {file:?}\n"
+        )
+    };
+    let (secured, plain) = (home.bootstrap(), standby.direct_bootstrap());
+    let writer = stranger(home).await;
+    writer.produce(&topic, 0, &records(1, 10)).await;
+    let mut forth = Daemon::start(&config(
+        &secured,
+        &plain,
+        &[&topic],
+        &login("mirror.source"),
+    ));
+    wait_mirrored(&mut forth, &topic, 0).await;
+
+    done(&mut forth, &SWITCH).await;
+    assert_refused(&writer, &topic).await;
+    assert!(all(home).await.contains(&deny(&topic)));
+    let command =
+        format!("--remove --force --deny-principal 'User:*' --operation Write --topic {topic}");
+    forth.wait_logged(&["WARN", "write fence", &command]).await;
+    let shown = done(&mut forth, &["describe"]).await;
+    assert!(shown.contains(&command), "{shown}");
+    refused(&mut forth, &["delete", "--mirror", "test"], &command).await;
+
+    produce(standby, &topic, 0, &records(2, 10)).await;
+    let way_back = config(&plain, &secured, &[&topic], &login("destination"));
+    let path = directory.path().join("back.toml");
+    std::fs::write(&path, &way_back).unwrap();
+    let (code, printed) = check(&path, &["--json"]).await;
+    assert_eq!(code, Some(0), "{printed}");
+    assert!(printed.contains("run takes it over"), "{printed}");
+    let mut back = Daemon::start(&way_back);
+    arrives(standby, home, &[&topic]).await;
+    wait_mirrored(&mut back, &topic, 0).await;
+    assert_refused(&writer, &topic).await;
+    let mut replaced = granted.clone();
+    replaced.insert(rule(
+        (TOPIC, topic.as_str(), LITERAL),
+        "mirror",
+        "*",
+        WRITE,
+        DENY,
+    ));
+    assert_eq!(all(home).await, replaced);
+    poll_until("the first mirror has no fence", async || {
+        let shown = done(&mut forth, &["describe"]).await;
+        (!shown.contains(&command)).then_some(()).ok_or(shown)
+    })
+    .await;
+
+    refused(&mut back, &SWITCH, "would be the first ACL").await;
+    create(standby, &[read(&topic, "u")]).await;
+    done(&mut back, &SWITCH).await;
+    assert_eq!(all(home).await, granted);
+    writer.produce(&topic, 0, &records(3, 1)).await;
+    let denied = back.log_lines_with(&["TOPIC_AUTHORIZATION_FAILED"]);
+    assert!(denied.is_empty(), "{denied:#?}");
+    let warned = forth.log_lines_with(&["WARN", &command]);
+    assert_eq!(warned.len(), 1, "{warned:#?}");
+}
