@@ -42,8 +42,24 @@ groups:
             well. Run "truemirror describe --mirror {{ $labels.mirror }}": the reason names the producer id and the command that aborts
             the transaction. Make sure first that its producer is dead.
 
+      # Every process reports the same number.
+      - alert: TruemirrorWritesAfterStop
+        expr: max by (mirror, topic, producer) (truemirror_source_records_after_stop) > 0
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: "The source got {{ $value }} records in {{ $labels.topic }} after the stop (producer {{ $labels.producer }})"
+          description: >-
+            A producer still writes to the old cluster, and truemirror does not copy its records. Run "truemirror describe --mirror
+            {{ $labels.mirror }}", and move the producers to the destination. If the source stays in use on purpose, "truemirror recover
+            --mirror {{ $labels.mirror }} --topics {{ $labels.topic }}" acknowledges this.
+
+      # A mirror that has failed over needs no source.
       - alert: TruemirrorSourceSilent
-        expr: truemirror_source_last_contact_seconds > 60
+        expr: >-
+          truemirror_source_last_contact_seconds > 60
+          unless on (mirror) (truemirror_partitions{state="STOPPED"} > 0 unless on (mirror) truemirror_partitions{state!="STOPPED"} > 0)
         for: 1m
         labels:
           severity: critical

@@ -40,7 +40,7 @@ use crate::sync::read_only::{self, ReadOnly};
 use crate::sync::removals::Previews;
 use crate::sync::topics::{self, TopicsOptions};
 use crate::sync::write_fence::WriteFence;
-use crate::sync::{acls, group_configs, quotas};
+use crate::sync::{acls, group_configs, quotas, source_watch};
 use crate::takeover::Takeover;
 
 /// Shared by all mirrors.
@@ -393,6 +393,9 @@ impl Mirrors {
         // Runs also with read_only = "detect", to remove ACLs of an earlier configuration.
         sync_jobs.push(Box::pin(read_only::run(read_only)));
         sync_jobs.push(Box::pin(write_fence.run()));
+        let selected = mirror.topics.filter.clone();
+        let watching = source_watch::run(context.clone(), selected, upstream.clone());
+        sync_jobs.push(Box::pin(watching));
         if !mirror.acls.is_empty() {
             let copying = acls::run_with(context.clone(), mirror.acls.clone(), upstream.clone());
             sync_jobs.push(Box::pin(copying));

@@ -15,6 +15,7 @@ use crate::domain::address::Address;
 use crate::domain::error_chain::chain;
 use crate::domain::failover::additions::Listing;
 use crate::domain::state_topic::state::PartitionState;
+use crate::domain::state_topic::values::{LateWrites, TopicValue};
 use crate::domain::status::{
     GroupStatus, HeldTopic, MemberStatus, MirrorStatus, PartitionStatus, RecordedMirror,
     RecordedPartition, Status,
@@ -182,6 +183,7 @@ impl View {
                 view.states.ready_partitions(),
             );
             metrics.state_keys.set(whole(view.states.model().keys()));
+            show_late_writes(&metrics, view.states.model());
         })
     }
 
@@ -362,8 +364,10 @@ fn recorded<'n>(
             write_denied: value.write_denied,
         });
         let held = held.collect();
+        let late_writes = late_writes(&topics);
         (mirror.is_some() || !topics.is_empty()).then(|| RecordedMirror {
             held,
+            late_writes,
             deleting: mirror.is_some_and(|mirror| mirror.deleting),
             topics: topics
                 .into_iter()
@@ -374,6 +378,36 @@ fn recorded<'n>(
     names
         .filter_map(|name| Some((name.to_owned(), of(name)?)))
         .collect()
+}
+
+/// The topics whose source has got records since their stop.
+fn late_writes(topics: &BTreeMap<Arc<str>, TopicValue>) -> BTreeMap<Arc<str>, LateWrites> {
+    let all = topics.iter();
+    all.filter_map(|(name, topic)| Some((Arc::clone(name), topic.late_writes()?)))
+        .collect()
+}
+
+/// Sets the gauge of these topics. Its label has only the first producer, so that a further one does not begin another series.
+fn show_late_writes(metrics: &Metrics, model: &ReadModel) {
+    let all = model.mirrors().into_keys();
+    let all: Vec<_> = all
+        .map(|mirror| (late_writes(&model.topics(&mirror)), mirror))
+        .collect();
+    let gauges = &metrics.source_records_after_stop;
+    gauges.reset();
+    for (topics, mirror) in all {
+        for (topic, writes) in topics {
+            let producer = match writes.producers.first() {
+                Some(first) => match &first.transactional_id {
+                    Some(id) => id.escape_debug().to_string(),
+                    None => first.producer_id.to_string(),
+                },
+                None => "unknown".to_owned(),
+            };
+            let labels = [&*mirror, &*topic, producer.as_str()];
+            gauges.with_label_values(&labels).set(writes.records);
+        }
+    }
 }
 
 /// Shows partitions as STOPPING while their groups wait for their last offsets.

@@ -180,7 +180,7 @@ pub enum Command {
     /// Retry FAILED partitions now
     ///
     /// Also retries partitions that wait for an operator, and acknowledges gaps and missed deletions. Remove the cause first:
-    /// truemirror describe --failed shows it.
+    /// truemirror describe --failed shows it. For a stopped topic it acknowledges writes to the source, and ends the watch for them.
     ///
     /// If on_divergence will remove records, the command shows them, and asks for confirmation at a terminal.
     #[command(after_help = RECOVER_HELP, args = RemovalFlags::definitions())]

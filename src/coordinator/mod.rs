@@ -34,6 +34,7 @@ pub mod messages;
 mod model;
 mod partitions;
 mod sharing;
+mod source_watch;
 mod tail;
 mod topic;
 mod upstream;

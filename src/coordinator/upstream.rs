@@ -6,6 +6,10 @@ use std::time::Duration;
 use tokio::time::timeout;
 
 use super::ReadModel;
+use super::earlier::Earlier;
+use crate::domain::failover::forgotten_producers::Successor;
+use crate::domain::state_topic::state::PartitionState;
+use crate::domain::state_topic::values::MirrorPartition;
 use crate::domain::topics::desired::{TopicIdentity, Wanted, sight};
 use crate::domain::types::{TopicId, TopicPartition};
 use crate::kafka::cluster::Cluster;
@@ -53,6 +57,39 @@ impl Upstream {
             while is_behind() && changes.changed().await.is_ok() {}
         };
         timeout(CATCH_UP_TIMEOUT, Box::pin(reading)).await.ok();
+    }
+
+    /// By partition: what later mirrors do with a topic that `mirror` has stopped. `here` is the state topic of its destination, the
+    /// cluster with `cluster_id`. `ids` are those of its source topic and its destination topic.
+    pub(crate) fn successors(
+        &self,
+        (mirror, here, cluster_id): (&Arc<str>, &ReadModel, Option<&Arc<str>>),
+        topic: &Arc<str>,
+        ids: (TopicId, TopicId),
+        partitions: i32,
+    ) -> Vec<Successor> {
+        let there = self
+            .model()
+            .filter(|model| model.is_loaded())
+            .zip(cluster_id);
+        let mut ways_back = there.map(|(model, _)| model.mirrors()).unwrap_or_default();
+        ways_back.retain(|_, other| Some(&other.source_cluster_id) == cluster_id);
+        let earlier = Earlier {
+            mirror,
+            here,
+            there,
+        };
+        let rounds = (0..).zip(earlier.shared(topic, ids.0, ids.1, partitions));
+        let each = rounds.map(|(index, shared)| {
+            let mut states = ways_back.keys().filter_map(|name| {
+                there?
+                    .0
+                    .partition(&MirrorPartition::new(name, topic, index))
+            });
+            let state = states.find(|value| value.state != PartitionState::Stopped);
+            Successor::of(shared.fact, state.as_ref())
+        });
+        each.collect()
     }
 
     /// See [`ReadModel::has_copied_into`].

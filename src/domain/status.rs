@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use crate::domain::state_topic::source_watch::LateWrites;
 use crate::domain::state_topic::state::{DesiredState, PartitionState};
 use crate::domain::types::{BrokerId, ProducerId};
 
@@ -62,6 +63,8 @@ pub struct RecordedMirror {
     pub topics: BTreeMap<Arc<str>, DesiredState>,
     /// Topics that have other configs or writers than they will have at STOPPED.
     pub held: Vec<HeldTopic>,
+    /// Stopped topics whose source has got records since the stop.
+    pub late_writes: BTreeMap<Arc<str>, LateWrites>,
 }
 
 /// A topic that its mirror holds.

@@ -3,6 +3,7 @@
 use serde::Serialize;
 
 use crate::domain::records::verification::fraction;
+use crate::domain::state_topic::source_watch::LateWrites;
 use crate::domain::state_topic::state::DesiredState;
 use crate::domain::status::{
     ClusterStatus, GroupStatus, HeldTopic, JobStatus, MemberStatus, MirrorStatus, OpenTransaction,
@@ -66,8 +67,23 @@ struct MirrorJson<'s> {
     group_repeated_records: Option<i64>,
     stop_estimate_seconds: Option<f64>,
     held_topics: Vec<HeldTopicJson<'s>>,
+    writes_after_stop: Vec<LateWritesJson<'s>>,
     partitions: Vec<PartitionJson<'s>>,
     other_partitions: Vec<OtherPartitionJson<'s>>,
+}
+
+#[derive(Serialize)]
+struct LateWritesJson<'s> {
+    topic: &'s str,
+    records: i64,
+    producers: Vec<LateProducerJson<'s>>,
+    reason: String,
+}
+
+#[derive(Serialize)]
+struct LateProducerJson<'s> {
+    producer_id: i64,
+    transactional_id: Option<&'s str>,
 }
 
 #[derive(Serialize)]
@@ -221,8 +237,26 @@ fn mirror<'s>(mirror: &'s MirrorStatus, recorded: Option<&'s RecordedMirror>) ->
             .flat_map(|mirror| &mirror.held)
             .map(held_topic)
             .collect(),
+        writes_after_stop: recorded
+            .into_iter()
+            .flat_map(|mirror| &mirror.late_writes)
+            .map(|(topic, writes)| late_writes(topic, writes))
+            .collect(),
         partitions: mirror.partitions.iter().map(own).collect(),
         other_partitions: mirror.elsewhere.iter().map(other_partition).collect(),
+    }
+}
+
+fn late_writes<'s>(topic: &'s str, writes: &'s LateWrites) -> LateWritesJson<'s> {
+    let producers = writes.producers.iter().map(|one| LateProducerJson {
+        producer_id: one.producer_id.0,
+        transactional_id: one.transactional_id.as_deref(),
+    });
+    LateWritesJson {
+        topic,
+        records: writes.records,
+        producers: producers.collect(),
+        reason: writes.to_string(),
     }
 }
 

@@ -35,6 +35,7 @@ pub mod share_offsets;
 pub(crate) mod source_topic;
 pub mod tail;
 pub(crate) mod tools;
+pub(crate) mod transactions;
 
 // Released paths.
 pub use self::record_format as words;

@@ -111,6 +111,8 @@ table::table! {
         "Seconds since the source cluster last answered.", &["mirror"];
     pub stop_estimate_seconds: GaugeVec = "truemirror_stop_estimate_seconds",
         "Estimated seconds from a stop of all topics until the copies are writable, if the source is silent.", &["mirror"];
+    pub source_records_after_stop: IntGaugeVec = "truemirror_source_records_after_stop",
+        "Records that producers wrote to the source of a stopped topic; absent without such records.", &["mirror", "topic", "producer"];
     pub destination_last_contact_seconds: Gauge = "truemirror_destination_last_contact_seconds",
         "Seconds since the destination cluster last answered.", &[];
     pub fetch_requests: IntCounterVec = "truemirror_fetch_requests_total",

@@ -354,11 +354,53 @@ impl MirrorService {
             for (topic, failure) in self.recover_partitions(&mirror, failed).await {
                 results.insert(topic, Err(failure));
             }
+            // The model of the sender can be newer than that of the coordinator.
+            let has_alarm = |topic: &Arc<str>| {
+                let known = model.topic(&mirror, topic);
+                request.forwarded || known.is_some_and(|known| known.late_writes().is_some())
+            };
+            let mut alarmed: Vec<Arc<str>> = results.keys().cloned().collect();
+            alarmed.retain(has_alarm);
+            if let Err(failure) = self.acknowledge(&mirror, &alarmed, request.forwarded).await {
+                results.extend(
+                    alarmed
+                        .into_iter()
+                        .map(|topic| (topic, Err(failure.clone()))),
+                );
+            }
         }
         Ok(results
             .into_iter()
             .map(|(name, outcome)| topic_result(name, outcome))
             .collect())
+    }
+
+    /// Ends the alarms about writes after a stop, at the coordinator of the mirror. A request is forwarded only once.
+    async fn acknowledge(
+        &self,
+        mirror: &Arc<str>,
+        topics: &[Arc<str>],
+        is_forwarded: bool,
+    ) -> Result<(), Failure> {
+        if topics.is_empty() {
+            return Ok(());
+        }
+        let names = topics.iter().cloned();
+        let request = RecoverMirrorTopicsRequest {
+            mirror_name: Arc::clone(mirror),
+            topics: names
+                .map(|topic_name| MirrorTopicName { topic_name })
+                .collect(),
+            dry_run: false,
+            forwarded: true,
+        };
+        if !is_forwarded && let Some(response) = self.states.forward(mirror, &request).await {
+            let response = response.map_err(unavailable)?;
+            let outcome = response.error_code.ok();
+            return outcome.map_err(|code| (code, response.error_message));
+        }
+        let acknowledging = self.states.acknowledge_late_writes(mirror, topics.to_vec());
+        acknowledging.await.map_err(unavailable)
     }
 
     /// Writes the recoveries, and returns the topics where this failed. The remedy itself can give a partition a new reason at this

@@ -155,6 +155,8 @@ fn of_topic(known: Option<&TopicValue>, topic_name: Arc<str>) -> DescribedMirror
         };
     };
     let held = known.restored_configs.iter();
+    let late = known.late_writes();
+    let producers = late.iter().flat_map(|late| &late.producers);
     DescribedMirrorTopic {
         topic_name,
         partitions: Vec::new(),
@@ -165,6 +167,8 @@ fn of_topic(known: Option<&TopicValue>, topic_name: Arc<str>) -> DescribedMirror
             })
             .collect(),
         write_denied: known.write_denied,
+        records_after_stop: late.as_ref().map_or(0, |late| late.records),
+        producers_after_stop: producers.map(Into::into).collect(),
         desired_state: known.desired.as_state().number(),
         state_epoch: known.state_epoch,
         rescue_topic: known

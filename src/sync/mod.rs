@@ -16,6 +16,7 @@ pub mod read_only;
 pub(crate) mod removals;
 mod rounds;
 mod source_topics;
+pub(crate) mod source_watch;
 mod super_user;
 pub mod topics;
 mod unmatched;

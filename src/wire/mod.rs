@@ -21,3 +21,4 @@ pub mod sasl;
 pub mod schema;
 pub mod state_record;
 pub mod switch_record;
+pub(crate) mod watch_record;

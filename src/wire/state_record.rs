@@ -13,6 +13,7 @@ use super::group_record::{self, COMMITS, CONFIGS, INHERITED};
 use super::history_record::{HistoryFields, PartitionHistoryFields};
 use super::schema::{Field, Layout, wire_struct};
 use super::switch_record::SwitchFields;
+pub use super::watch_record::{LateProducerFields, SourceWatchFields, WatchedPartitionFields};
 use crate::domain::access::acls::{AclRule, Operation, PatternType, Permission, ResourceType};
 use crate::domain::state_topic::state::{DesiredState, PartitionState};
 use crate::domain::state_topic::values::{
@@ -200,6 +201,8 @@ wire_struct! {
         4 => rescue_is_open: bool [0..],
         /// The number of partitions when the copy began; -1 if unknown.
         5 => first_partitions: i32 [0..] = -1,
+        /// The watch on the source after the stop.
+        50 => source_watch: SourceWatchFields [0..],
     }
 }
 
@@ -420,6 +423,11 @@ fn encode_value(value: &StateValue) -> Result<Bytes, EncodeError> {
             stopped_with_all: value.stopped_with_all,
             rescue_is_open: value.rescue_is_open,
             first_partitions: value.first_partitions.unwrap_or(-1),
+            source_watch: value
+                .source_watch
+                .as_ref()
+                .map(SourceWatchFields::of)
+                .unwrap_or_default(),
         }
         .encode(VALUE, &mut w),
         StateValue::Mirror(value) => MirrorFields {
@@ -598,6 +606,7 @@ fn decode_value(type_id: i16, bytes: Bytes) -> Result<StateValue, StateRecordErr
                 stopped_with_all: fields.stopped_with_all,
                 rescue_is_open: fields.rescue_is_open,
                 first_partitions: Some(fields.first_partitions).filter(|count| *count >= 0),
+                source_watch: fields.source_watch.value(),
             })
         }
         STOPPED_TOPIC => {
@@ -661,8 +670,10 @@ mod tests {
     use super::*;
     use crate::domain::access::acls::tests::rule;
     use crate::domain::failback::history::History;
+    use crate::domain::state_topic::source_watch::{LateProducer, SourceWatch, WatchedPartition};
     use crate::domain::state_topic::values::{LeaderEpochs, Origin, Raise};
     use crate::domain::types::BrokerId;
+    use crate::domain::types::ProducerId;
 
     fn key(index: i32) -> MirrorPartition {
         MirrorPartition {
@@ -746,6 +757,20 @@ mod tests {
                     rescue_topic: Some("to.diverged.20261222T101500Z".into()),
                     rescue_is_open: true,
                     first_partitions: Some(3),
+                    source_watch: Some(SourceWatch {
+                        began_ms: 5,
+                        is_over: true,
+                        topic_id: TopicId([1; 16]),
+                        partitions: vec![WatchedPartition {
+                            end: 9,
+                            records: 2,
+                            first_offset: 7,
+                        }],
+                        producers: vec![LateProducer {
+                            producer_id: ProducerId(4),
+                            transactional_id: Some("t".into()),
+                        }],
+                    }),
                 })),
             },
             StateRecord {

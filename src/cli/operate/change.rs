@@ -45,7 +45,7 @@ impl Change {
             Self::Stop => desired != DesiredState::Stopped,
             Self::Recover => {
                 let mut states = topic.partitions.iter().map(state_of);
-                states.any(|state| state == PartitionState::Failed)
+                topic.records_after_stop > 0 || states.any(|state| state == PartitionState::Failed)
             }
         }
     }
@@ -163,7 +163,10 @@ impl TopicCommand<'_> {
                 let raise_epochs = self.raise_epochs;
                 call!(StopMirrorTopicsRequest: topics, state_validation_offset, patterns, raise_epochs)
             }
-            Change::Recover => call!(RecoverMirrorTopicsRequest: topics),
+            Change::Recover => {
+                let forwarded = false;
+                call!(RecoverMirrorTopicsRequest: topics, forwarded)
+            }
         };
         if self.change == Change::Start && outcome.is_empty() {
             return Err(self.no_topic());

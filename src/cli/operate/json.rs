@@ -12,7 +12,7 @@ use super::show::{Row, time, wanted};
 use crate::cli::output::to_json;
 use crate::domain::records::verification::fraction;
 use crate::wire::mirror_rpc::{
-    DescribedMirrorJob, MirrorRemovals, MirrorTopicResult, TopicRemoval,
+    DescribedMirrorJob, DescribedMirrorTopic, MirrorRemovals, MirrorTopicResult, TopicRemoval,
 };
 
 #[derive(Serialize)]
@@ -47,7 +47,22 @@ struct PartitionJson<'g> {
     write_fence: Option<&'g str>,
     /// The topic with the records that only the destination had.
     rescue_topic: Option<&'g str>,
+    /// Null unless producers wrote to the source after the stop.
+    writes_after_stop: Option<LateWritesJson<'g>>,
     jobs: Vec<JobJson<'g>>,
+}
+
+#[derive(Serialize)]
+struct LateWritesJson<'g> {
+    records: i64,
+    producers: Vec<LateProducerJson<'g>>,
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+struct LateProducerJson<'g> {
+    producer_id: i64,
+    transactional_id: Option<&'g str>,
 }
 
 #[derive(Serialize)]
@@ -117,6 +132,20 @@ fn job(job: &DescribedMirrorJob) -> JobJson<'_> {
     }
 }
 
+fn late_writes(topic: &DescribedMirrorTopic) -> Option<LateWritesJson<'_>> {
+    let producers = topic
+        .producers_after_stop
+        .iter()
+        .map(|one| LateProducerJson {
+            producer_id: one.producer_id.0,
+            transactional_id: one.transactional_id.as_deref(),
+        });
+    (topic.records_after_stop > 0).then(|| LateWritesJson {
+        records: topic.records_after_stop,
+        producers: producers.collect(),
+    })
+}
+
 /// Partitions as an indented array with a final line feed.
 pub(super) fn partitions(rows: &[Row<'_>]) -> String {
     let rows = rows.iter().map(|row| {
@@ -151,6 +180,7 @@ pub(super) fn partitions(rows: &[Row<'_>]) -> String {
             write_denied: row.topic.write_denied,
             write_fence: row.mirror.write_fence.as_deref(),
             rescue_topic: row.topic.rescue_topic.as_deref(),
+            writes_after_stop: late_writes(row.topic),
             jobs: row.mirror.jobs.iter().map(job).collect(),
         }
     });

@@ -8,6 +8,7 @@ use indicatif::HumanCount;
 use super::members::{Gathered, Unresponsive};
 use super::messages::{of_state, refusal};
 use crate::cli::output::{counted, plain_table};
+use crate::domain::state_topic::source_watch::LateWrites;
 use crate::domain::state_topic::state::PartitionState;
 use crate::domain::status::with_command;
 use crate::wire::mirror_rpc::{DescribedMirror, DescribedMirrorPartition, DescribedMirrorTopic};
@@ -157,7 +158,7 @@ pub(super) fn restored(topic: &DescribedMirrorTopic) -> String {
     configs.collect::<Vec<_>>().join(", ")
 }
 
-/// Lines for each topic with held configs, an ACL that denies Write, or a rescue topic.
+/// Lines for each topic with held configs, an ACL that denies Write, writes after its stop, or a rescue topic.
 fn held(rows: &[Row<'_>]) -> String {
     let mut out = String::new();
     let mut last = None;
@@ -176,6 +177,16 @@ fn held(rows: &[Row<'_>]) -> String {
         }
         if topic.write_denied {
             line("read-only while mirrored: an ACL denies Write to all users except super users");
+        }
+        if topic.records_after_stop > 0 {
+            let writes = LateWrites {
+                records: topic.records_after_stop,
+                producers: topic.producers_after_stop.iter().map(Into::into).collect(),
+            };
+            let remedy = with_command(LateWrites::REMEDY, &row.mirror.mirror_name, name);
+            line(&format!(
+                "WARNING: {writes}; truemirror does not copy them; {remedy}"
+            ));
         }
         if let Some(rescue_topic) = &topic.rescue_topic {
             line(&format!(

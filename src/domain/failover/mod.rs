@@ -2,4 +2,5 @@
 
 pub(crate) mod additions;
 pub mod forecast;
+pub(crate) mod forgotten_producers;
 pub mod source_liveness;

@@ -8,6 +8,7 @@ mod mirrors;
 mod partitions;
 mod read_only;
 mod refusal;
+mod source_watch;
 mod stops;
 mod tests;
 mod topics;

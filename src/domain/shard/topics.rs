@@ -117,6 +117,7 @@ impl Draft<'_> {
             write_fences: old.map(|old| old.write_fences.clone()).unwrap_or_default(),
             rescue_topic: old.and_then(|old| old.rescue_topic.clone()),
             rescue_is_open: old.is_some_and(|old| old.rescue_is_open),
+            source_watch: old.and_then(|old| old.source_watch.clone()),
             leader_epochs: old.map(|old| old.leader_epochs.clone()).unwrap_or_default(),
             destination_topic_id: old
                 .and_then(|old| old.recreating)
@@ -230,6 +231,9 @@ impl Draft<'_> {
 
     pub(super) fn put_topic(&mut self, mirror: &Arc<str>, topic: &Arc<str>, mut value: TopicValue) {
         value.state_epoch = value.state_epoch.saturating_add(1);
+        if value.desired != DesiredState::Stopped {
+            value.source_watch = None;
+        }
         self.put(topic_key(mirror, topic), Some(StateValue::Topic(value)));
     }
 }

@@ -10,6 +10,9 @@ use crate::domain::access::acls::AclRule;
 pub use crate::domain::state_topic::group_records::{GroupKey, GroupValue, OwnCommits};
 pub use crate::domain::state_topic::leader_epochs::{LeaderEpochs, Origin, Raise};
 use crate::domain::state_topic::round::History;
+pub use crate::domain::state_topic::source_watch::{
+    LateProducer, LateWrites, SourceWatch, WatchedPartition,
+};
 use crate::domain::state_topic::state::{DesiredState, PartitionState};
 use crate::domain::types::{LeaderEpoch, TopicId, TopicPartition};
 
@@ -296,6 +299,8 @@ pub struct TopicValue {
     pub rescue_is_open: bool,
     /// The number of partitions when the mirror began to copy into this destination topic.
     pub first_partitions: Option<i32>,
+    /// The watch for producers that still write to the source. Only a stopped topic has one.
+    pub source_watch: Option<SourceWatch>,
     /// The leader epochs of the source, and the progress of `stop --raise-epochs`.
     pub leader_epochs: LeaderEpochs,
     /// The stop first copies what the source has added. No partition of the topic becomes STOPPED before.
@@ -334,6 +339,11 @@ impl TopicValue {
             ) => DesiredState::Mirroring,
             _ => self.desired,
         }
+    }
+
+    /// The records that the source got after the stop, until their alarm ends.
+    pub(crate) fn late_writes(&self) -> Option<LateWrites> {
+        self.source_watch.as_ref()?.late_writes()
     }
 
     /// True unless the topic is paused, stopped or being recreated.

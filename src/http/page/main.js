@@ -51,7 +51,7 @@ function render() {
   document.body.dataset.health = isBad ? "bad" : isWell ? "good" : "warn";
   document.title = `${isBad ? "! " : ""}${mirrorsInWords(all)} truemirror ${status.sidecar}`;
   show(at("process"), `${status.sidecar}, version ${status.version}`);
-  show(at("headline"), headline(all));
+  show(at("headline"), headline(all, status));
   const server = serverOf(status);
   show(at("notes"), notes(all, server));
   show(at("to-do"), toDo(all, obstacles, remedies, server));

@@ -67,6 +67,14 @@ function obstaclesOf(status, partitions, now) {
       if (source_reachable || !answers(mirror.source)) continue;
       add(`Mirror ${mirror.name}: the source does not answer process ${sidecar}.`, "run `truemirror check` on the host of that process", true);
     }
+    for (const { topic, reason } of mirror.writes_after_stop) {
+      add(
+        `Mirror ${mirror.name}, topic ${topic}: ${reason}. truemirror does not copy them.`,
+        "move the producers to the destination. If the source stays in use on purpose, `truemirror recover` acknowledges this",
+        true,
+        { mirror: mirror.name, topics: [topic] },
+      );
+    }
     // FAILED partitions say the same as their topic.
     const failed = new Set(topicsOf(partitions.filter((one) => one.mirror === mirror.name && one.state === "FAILED")));
     const errors = mirror.topic_errors.filter(({ topic }) => !failed.has(topic));

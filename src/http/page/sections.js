@@ -1,8 +1,8 @@
 // The parts of the page, each made of a status and of the reader's choices. Must not ask for data nor keep any.
 
-/** The first line: whether it mirrors, and the loss of a failover now. */
-function headline(partitions) {
-  return [mirrorsInWords(partitions), lossInWords(partitions)].filter(Boolean).join(" ");
+/** The first line: forgotten producers, whether it mirrors, and the loss of a failover now. */
+function headline(partitions, status) {
+  return [lateWritesInWords(status), mirrorsInWords(partitions), lossInWords(partitions)].filter(Boolean).join(" ");
 }
 
 /** Figures that the first line leaves out. */

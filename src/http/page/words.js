@@ -117,6 +117,13 @@ function mirrorsInWords(partitions) {
   return `${count(mirroring)} of ${plural(total, "partition")} mirror${total === 1 ? "s" : ""}${why}${rest}.`;
 }
 
+/** The records that forgotten producers wrote to the source, in a sentence. */
+function lateWritesInWords(status) {
+  const [first, ...others] = status.mirrors.flatMap((mirror) => mirror.writes_after_stop);
+  if (!first) return "";
+  return `Topic ${first.topic}: ${first.reason}${others.length ? `; ${plural(others.length, "more topic")} like it` : ""}.`;
+}
+
 /** The loss of a failover now, in a sentence. */
 function lossInWords(partitions) {
   const lag = lagOf(partitions);

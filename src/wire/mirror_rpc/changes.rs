@@ -153,6 +153,10 @@ topic_call! {
 topic_call! {
     /// Retries FAILED partitions now, even partitions without a planned retry.
     "RecoverMirrorTopics" key 106: RecoverMirrorTopicsRequest<MirrorTopicName> => RecoverMirrorTopicsResponse
+    tagged {
+        /// Ours: true if another process has forwarded the request to the coordinator of the mirror.
+        1050 => forwarded: bool [0..],
+    }
 }
 
 wire_api! {

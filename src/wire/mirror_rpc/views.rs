@@ -7,6 +7,7 @@ use super::removals::{MirrorRemovals, RemovalQuery};
 use crate::domain::types::{BrokerId, ProducerId, TopicId};
 use crate::wire::error_code::ErrorCode;
 use crate::wire::schema::{wire_api, wire_struct};
+use crate::wire::watch_record::LateProducerFields;
 
 wire_api! {
     "ListClusterMirrors" key 98, versions 0..=0, flexible from 0:
@@ -181,6 +182,10 @@ wire_struct! {
         1003 => state_epoch: i32 [0..] = -1,
         /// Ours: the topic with the records that only the destination had before it was last deleted or cut, or null.
         1004 => rescue_topic: Option<Arc<str>> [0..],
+        /// Ours: the records that producers wrote to the source after the stop.
+        1050 => records_after_stop: i64 [0..],
+        /// Ours: the first of these producers.
+        1051 => producers_after_stop: Vec<LateProducerFields> [0..],
     }
 }
 

@@ -3,6 +3,7 @@
 mod consumers;
 mod drill;
 mod forecast;
+mod forgotten_producers;
 mod interrupted_stop;
 mod late_changes;
 mod long;

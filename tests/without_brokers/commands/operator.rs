@@ -383,7 +383,7 @@ async fn describe_json_has_the_references_names_and_ours() {
             "undecidedRecords": null, "sourceLogStartOffset": null, "nextRetrySeconds": null, "sidecar": format!("s{index}"),
             "verifiedShare": null, "verifiedOffset": null, "lastVerifiedSeconds": null,
             "stateEpoch": 4, "desiredState": "MIRRORING", "sourceReachable": false,
-            "heldConfigs": held.clone(), "writeDenied": true, "rescueTopic": null, "jobs": jobs.clone()
+            "heldConfigs": held.clone(), "writeDenied": true, "rescueTopic": null, "writesAfterStop": null, "jobs": jobs.clone()
         })
     };
     let failed = json!({
@@ -391,7 +391,7 @@ async fn describe_json_has_the_references_names_and_ours() {
         "lag": -1, "state": "FAILED", "retryAttempt": -1, "errorMessage": "changed by another writer at offset 7",
         "lagSeconds": null, "undecidedRecords": null, "sourceLogStartOffset": null, "nextRetrySeconds": null,
         "verifiedShare": null, "verifiedOffset": null, "lastVerifiedSeconds": null, "sidecar": null, "stateEpoch": 9, "desiredState": "MIRRORING", "sourceReachable": false,
-        "heldConfigs": held.clone(), "writeDenied": true, "rescueTopic": null, "jobs": jobs.clone()
+        "heldConfigs": held.clone(), "writeDenied": true, "rescueTopic": null, "writesAfterStop": null, "jobs": jobs.clone()
     });
     assert_eq!(found, json!([owned(0), owned(1), failed]));
 }

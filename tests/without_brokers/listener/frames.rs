@@ -444,6 +444,7 @@ fn recover_mirror_topics() {
           e8 07 01 01                # tag 1000, 1 byte: dry run
         "##,
         RecoverMirrorTopicsRequest {
+            forwarded: false,
             mirror_name: "east".into(),
             topics: topics(&["orders", "x"]),
             dry_run: true,
@@ -735,6 +736,8 @@ fn describe_cluster_mirrors() {
                     desired_state: 4,
                     state_epoch: 12,
                     rescue_topic: None,
+                    records_after_stop: 0,
+                    producers_after_stop: Vec::new(),
                 }],
                 jobs: vec![DescribedMirrorJob {
                     name: "groups".into(),

@@ -88,6 +88,7 @@ fn healthy() -> Metrics {
     stopped.set_state(PartitionState::Stopped);
     stopped.lag_seconds.set(86_400.0);
     open_transaction(&metrics, 900.0);
+    late_writes(&metrics, 0);
     let source = &metrics.source_last_contact_seconds;
     source.with_label_values(&["m"]).set(60.0);
     metrics.destination_last_contact_seconds.set(60.0);
@@ -106,6 +107,11 @@ fn healthy() -> Metrics {
         .with_label_values(&["listener"])
         .set(in_days(15));
     metrics
+}
+
+fn late_writes(metrics: &Metrics, records: i64) {
+    let gauges = &metrics.source_records_after_stop;
+    gauges.with_label_values(&["m", "t", "p"]).set(records);
 }
 
 fn open_transaction(metrics: &Metrics, seconds: f64) {
@@ -145,6 +151,11 @@ fn faults() -> Vec<(
             "TruemirrorTransactionOpen",
             |m| open_transaction(m, 901.0),
             Some(("topic", "t")),
+        ),
+        (
+            "TruemirrorWritesAfterStop",
+            |m| late_writes(m, 1),
+            Some(("producer", "p")),
         ),
         (
             "TruemirrorSourceSilent",
@@ -293,6 +304,18 @@ fn every_alert_fires_on_its_fault_and_no_other_does() {
         "interval": "1m",
         "input_series": series(&before, &exposed(&metrics), false),
         "promql_expr_test": minutes.map(|minute| firing(minute, "", &[])).collect::<Vec<_>>(),
+    }));
+    // Nor is a silent source after a failover.
+    let metrics = healthy();
+    metrics.count_partitions("m", [PartitionState::Stopped]);
+    let source = &metrics.source_last_contact_seconds;
+    source.with_label_values(&["m"]).set(600.0);
+    let failed_over = exposed(&metrics);
+    tests.push(json!({
+        "name": "failed over",
+        "interval": "1m",
+        "input_series": series(&failed_over, &failed_over, false),
+        "promql_expr_test": [firing(FAULT, "", &[])],
     }));
     let file = tempfile::Builder::new().suffix(".yml").tempfile().unwrap();
     let content = json!({"rule_files": [path()], "evaluation_interval": "1m", "tests": tests});

@@ -1,0 +1,413 @@
+//! Decides which records at the source of a stopped topic come from forgotten producers. Must not send requests.
+//!
+//! The ends of the logs at the first look after the stop are the baseline. So records that the stop left behind are no alarm. Behind the
+//! baseline every record counts, unless its batch has a producer id of truemirror. A transaction marker is no record.
+
+use std::ops::Range;
+use std::time::Duration;
+
+use crate::domain::append::is_of_truemirror;
+use crate::domain::state_topic::round::{Author, Fact};
+use crate::domain::state_topic::source_watch::{LateProducer, SourceWatch, WatchedPartition};
+use crate::domain::state_topic::state::PartitionState;
+use crate::domain::state_topic::values::PartitionValue;
+use crate::domain::topics::desired::{TopicIdentity, sight};
+use crate::domain::types::{ProducerId, TopicId};
+
+/// How long a watch lasts.
+const DAY: Duration = Duration::from_secs(24 * 60 * 60);
+
+/// The clocks of two coordinators may differ by so many milliseconds.
+const CLOCK_SKEW_MS: i64 = 60_000;
+
+/// The most producers that a watch names.
+const NAMED_PRODUCERS: usize = 5;
+
+/// The watch at `now_ms`. This process has run it for `watched`, by a clock that nobody can set.
+pub(crate) fn aged(known: Option<&SourceWatch>, now_ms: i64, watched: Duration) -> SourceWatch {
+    let mut watch = known.cloned().unwrap_or_default();
+    if known.is_none() || watch.began_ms > now_ms.saturating_add(CLOCK_SKEW_MS) {
+        watch.began_ms = now_ms.max(0);
+    }
+    let age_ms = u64::try_from(now_ms.saturating_sub(watch.began_ms)).unwrap_or(0);
+    if watched.max(Duration::from_millis(age_ms)) >= DAY {
+        return watch.ended();
+    }
+    watch
+}
+
+/// The source lists the topic with this id and so many partitions. All records of a new partition or a new topic came after the stop.
+pub(crate) fn listed(watch: &mut SourceWatch, topic_id: TopicId, partitions: usize) {
+    let is_first = watch.partitions.is_empty();
+    if sight(watch.topic_id, Some(topic_id), 0) != TopicIdentity::Same {
+        watch.partitions.clear();
+    }
+    watch.topic_id = topic_id;
+    let new = WatchedPartition::at(if is_first { -1 } else { 0 });
+    let count = partitions.max(watch.partitions.len());
+    watch.partitions.resize(count, new);
+}
+
+/// The source topic is deleted, and its records with it. The watch goes on: a producer can create the topic again.
+pub(crate) fn deleted(watch: &mut SourceWatch) {
+    for partition in &mut watch.partitions {
+        *partition = WatchedPartition::at(partition.end);
+    }
+}
+
+/// What a later mirror does with a partition that this mirror has stopped.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Successor {
+    /// The state topics show none. A way back can exist all the same.
+    Unseen,
+    /// A way back has compared both logs and copies. It becomes FAILED at a record of another writer.
+    Mirrors,
+    /// A way back does not copy now. Both logs are equal below this offset.
+    Stands(i64),
+    /// Producers belong at the source again: a way back was stopped there, or another mirror copies from there.
+    HasReturned,
+}
+
+impl Successor {
+    /// `newest` is the newest round in both state topics. `state` is the partition in the state topic of the source.
+    pub(crate) fn of(newest: Option<Fact>, state: Option<&PartitionValue>) -> Self {
+        let Some(Fact { history, author }) = newest else {
+            return Self::Unseen;
+        };
+        match (author, history.log_end, state) {
+            (Author::Another, None, _) => Self::HasReturned,
+            (Author::Itself | Author::Another, ..) => Self::Unseen,
+            // A partition without a round of its own has this stand-in.
+            (Author::Reverse, Some(0), _) if history.round == 1 => Self::Unseen,
+            (Author::Reverse, Some(_), _) => Self::HasReturned,
+            (Author::Reverse, None, Some(value)) if value.state == PartitionState::Mirroring => {
+                Self::Mirrors
+            }
+            (Author::Reverse, None, _) => {
+                let differs = state.and_then(|value| value.divergence);
+                let differs_at = differs.map(|found| found.offset).filter(|at| *at >= 0);
+                Self::Stands(differs_at.unwrap_or(history.copied_end))
+            }
+        }
+    }
+}
+
+/// The reads that one partition needs.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Look {
+    /// The partition after the look, without the results of the reads.
+    next: WatchedPartition,
+    /// The offsets to count.
+    pub(crate) range: Range<i64>,
+    /// The range lies below the baseline, so its records are no alarm.
+    pub(crate) is_old_tail: bool,
+}
+
+impl Look {
+    /// The look at a log that ends at `end`. `tail_start` is the end of the copy, if the source was silent at the stop.
+    pub(crate) fn new(
+        known: WatchedPartition,
+        end: i64,
+        successor: Successor,
+        tail_start: Option<i64>,
+    ) -> Self {
+        let is_old_tail = known.end < 0;
+        let is_cut = end <= known.first_offset;
+        let kept = if is_cut {
+            WatchedPartition::at(end)
+        } else {
+            WatchedPartition { end, ..known }
+        };
+        let (next, start) = match successor {
+            Successor::Unseen if is_old_tail => (kept, tail_start.unwrap_or(end)),
+            _ if is_old_tail => (kept, end),
+            // The end stays, because this view of the way back can be older than a record of another writer.
+            Successor::Mirrors | Successor::HasReturned => {
+                (WatchedPartition::at(known.end.min(end)), end)
+            }
+            Successor::Stands(equal_end) => (kept, known.end.max(equal_end)),
+            Successor::Unseen => (kept, known.end),
+        };
+        Self {
+            next,
+            range: start.min(end)..end,
+            is_old_tail,
+        }
+    }
+
+    /// The offsets from the first counted record on. If a copy stands at their start, a way back has removed the counted records.
+    pub(crate) fn counted(&self) -> Option<Range<i64>> {
+        (self.next.records > 0).then_some(self.next.first_offset..self.next.end)
+    }
+
+    /// The partition after the reads.
+    pub(crate) fn result(&self, sample: &Sample) -> WatchedPartition {
+        let mut next = self.next;
+        if sample.first_counted.is_some_and(is_of_truemirror) {
+            next = WatchedPartition::at(next.end);
+        }
+        if let Some(first) = sample.late().next().filter(|_| !self.is_old_tail) {
+            if next.records == 0 {
+                next.first_offset = first.first_offset;
+            }
+            next.records = next.records.saturating_add(sample.records());
+        }
+        next
+    }
+}
+
+/// A batch of the source.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Written {
+    pub(crate) producer_id: ProducerId,
+    pub(crate) transactional: bool,
+    pub(crate) first_offset: i64,
+    /// 0 for a control batch.
+    pub(crate) records: i64,
+}
+
+/// The results of the reads of a [`Look`]. A long range is read only at both ends.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Sample {
+    /// The producer of the first batch in [`Look::counted`].
+    pub(crate) first_counted: Option<ProducerId>,
+    pub(crate) head: Vec<Written>,
+    /// The offsets between head and tail.
+    pub(crate) unread: i64,
+    pub(crate) tail: Vec<Written>,
+}
+
+impl Sample {
+    /// The batches with records of other writers than truemirror.
+    pub(crate) fn late(&self) -> impl Iterator<Item = &Written> {
+        let all = self.head.iter().chain(&self.tail);
+        all.filter(|batch| batch.records > 0 && !is_of_truemirror(batch.producer_id))
+    }
+
+    /// The records of other writers. Unread offsets count, unless a copy borders on them.
+    pub(crate) fn records(&self) -> i64 {
+        let read = self.late().map(|batch| batch.records);
+        let read = read.fold(0, i64::saturating_add);
+        let mut borders = self.head.last().into_iter().chain(self.tail.first());
+        if read == 0 || borders.any(|batch| is_of_truemirror(batch.producer_id)) {
+            return read;
+        }
+        read.saturating_add(self.unread)
+    }
+}
+
+/// Adds the producers of a sample to the watch, and returns the ids whose `transactional.id` is missing.
+pub(crate) fn add_producers(watch: &mut SourceWatch, sample: &Sample) -> Vec<ProducerId> {
+    let mut unnamed = Vec::new();
+    for batch in sample.late().filter(|batch| batch.producer_id.0 >= 0) {
+        let is_it = |known: &LateProducer| known.producer_id == batch.producer_id;
+        if !watch.producers.iter().any(is_it) && watch.producers.len() < NAMED_PRODUCERS {
+            watch.producers.push(LateProducer {
+                producer_id: batch.producer_id,
+                transactional_id: None,
+            });
+        }
+        let lacks_name = |known: &LateProducer| is_it(known) && known.transactional_id.is_none();
+        if batch.transactional
+            && watch.producers.iter().any(lacks_name)
+            && !unnamed.contains(&batch.producer_id)
+        {
+            unnamed.push(batch.producer_id);
+        }
+    }
+    unnamed
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::domain::state_topic::round::History;
+
+    const OURS: i64 = 1 << 62;
+    const DAY_MS: i64 = 86_400_000;
+
+    fn batch(producer: i64, first_offset: i64, records: i64) -> Written {
+        Written {
+            producer_id: ProducerId(producer),
+            transactional: producer == 8,
+            first_offset,
+            records,
+        }
+    }
+
+    fn alarmed(end: i64, records: i64, first_offset: i64) -> WatchedPartition {
+        WatchedPartition {
+            end,
+            records,
+            first_offset,
+        }
+    }
+
+    #[test]
+    fn a_watch_lasts_a_day_whatever_the_clock_says() {
+        assert_eq!(aged(None, 7, Duration::ZERO).began_ms, 7);
+        for (began_ms, now_ms, watched, expected) in [
+            (5, DAY_MS + 4, Duration::ZERO, (5, false)),
+            (5, DAY_MS + 5, Duration::ZERO, (5, true)),
+            (5, 5, DAY, (5, true)),
+            (1_000, 5, Duration::ZERO, (1_000, false)),
+            (900 * DAY_MS, 5, Duration::ZERO, (5, false)),
+        ] {
+            let known = SourceWatch {
+                began_ms,
+                ..SourceWatch::default()
+            };
+            let watch = aged(Some(&known), now_ms, watched);
+            assert_eq!((watch.began_ms, watch.is_over), expected, "{now_ms}");
+        }
+    }
+
+    #[test]
+    fn new_partitions_and_new_topics_count_from_their_start() {
+        let at = WatchedPartition::at;
+        let mut watch = SourceWatch::default();
+        listed(&mut watch, TopicId([1; 16]), 1);
+        assert_eq!(watch.partitions, [at(-1)]);
+        watch.partitions[0] = alarmed(9, 2, 7);
+        listed(&mut watch, TopicId([1; 16]), 2);
+        assert_eq!(watch.partitions, [alarmed(9, 2, 7), at(0)]);
+        deleted(&mut watch);
+        assert_eq!(watch.late_writes(), None);
+        listed(&mut watch, TopicId([2; 16]), 1);
+        assert_eq!(watch.partitions, [at(0)]);
+    }
+
+    #[test]
+    fn the_newest_round_names_the_successor() {
+        use PartitionState::{Failed, Mirroring, Stopped};
+        for (author, round, log_end, state, expected) in [
+            (Author::Itself, 2, Some(9), Mirroring, Successor::Unseen),
+            (Author::Another, 2, None, Stopped, Successor::HasReturned),
+            (Author::Reverse, 2, None, Mirroring, Successor::Mirrors),
+            (Author::Reverse, 2, None, Failed, Successor::Stands(7)),
+            (Author::Reverse, 2, Some(0), Stopped, Successor::HasReturned),
+            (Author::Reverse, 1, Some(0), Stopped, Successor::Unseen),
+        ] {
+            let history = History {
+                round,
+                log_end,
+                copied_end: 7,
+                ..History::unknown(Default::default())
+            };
+            let value = PartitionValue {
+                state,
+                ..PartitionValue::default()
+            };
+            assert_eq!(
+                Successor::of(Some(Fact { history, author }), Some(&value)),
+                expected
+            );
+        }
+    }
+
+    #[test]
+    fn a_look_reads_only_offsets_that_nothing_explains() {
+        use Successor::{Mirrors, Stands, Unseen};
+        let at = WatchedPartition::at;
+        for (known, end, successor, tail_start, range, next) in [
+            (at(-1), 15, Unseen, None, 15..15, at(15)),
+            (at(-1), 15, Unseen, Some(10), 10..15, at(15)),
+            (at(-1), 15, Mirrors, Some(10), 15..15, at(15)),
+            (at(15), 20, Unseen, Some(10), 15..20, at(20)),
+            (at(15), 90, Mirrors, None, 90..90, at(15)),
+            (at(15), 90, Stands(80), None, 80..90, at(90)),
+            (
+                alarmed(20, 5, 15),
+                20,
+                Stands(10),
+                None,
+                20..20,
+                alarmed(20, 5, 15),
+            ),
+            (alarmed(20, 5, 15), 10, Unseen, None, 10..10, at(10)),
+            (alarmed(20, 5, 15), 30, Mirrors, None, 30..30, at(20)),
+        ] {
+            let look = Look::new(known, end, successor, tail_start);
+            let found = (look.range.clone(), look.result(&Sample::default()));
+            assert_eq!(found, (range, next), "{known:?} {successor:?}");
+        }
+    }
+
+    #[test]
+    fn only_records_of_other_writers_count() {
+        let at = WatchedPartition::at;
+        for (known, first_counted, head, unread, tail, expected) in [
+            (at(10), None, vec![batch(7, 10, 0)], 0, vec![], at(99)),
+            (at(-1), None, vec![batch(7, 10, 5)], 0, vec![], at(99)),
+            (
+                at(10),
+                None,
+                vec![batch(OURS, 10, 5)],
+                80,
+                vec![batch(OURS, 95, 4)],
+                at(99),
+            ),
+            (
+                at(10),
+                None,
+                vec![batch(OURS, 10, 5)],
+                80,
+                vec![batch(7, 95, 4)],
+                alarmed(99, 4, 95),
+            ),
+            (
+                at(10),
+                None,
+                vec![batch(-1, 10, 5)],
+                80,
+                vec![batch(7, 95, 4)],
+                alarmed(99, 89, 10),
+            ),
+            (
+                alarmed(20, 5, 15),
+                Some(7),
+                vec![batch(7, 20, 2)],
+                0,
+                vec![],
+                alarmed(99, 7, 15),
+            ),
+            (
+                alarmed(20, 5, 15),
+                Some(OURS),
+                vec![batch(OURS, 20, 2)],
+                0,
+                vec![],
+                at(99),
+            ),
+        ] {
+            let sample = Sample {
+                first_counted: first_counted.map(ProducerId),
+                head,
+                unread,
+                tail,
+            };
+            let look = Look::new(known, 99, Successor::Unseen, Some(10));
+            assert_eq!(look.result(&sample), expected, "{sample:?}");
+        }
+    }
+
+    #[test]
+    fn the_alarm_names_producers_and_quotes_their_text() {
+        let head = [-1, 7, OURS, 8, 8].map(|id| batch(id, 0, 1)).to_vec();
+        let sample = Sample {
+            head,
+            ..Sample::default()
+        };
+        let mut watch = SourceWatch {
+            partitions: vec![alarmed(5, 4, 0)],
+            ..SourceWatch::default()
+        };
+        assert_eq!(add_producers(&mut watch, &sample), [ProducerId(8)]);
+        watch.producers[1].transactional_id = Some("a\"\n".into());
+        assert_eq!(
+            watch.late_writes().unwrap().to_string(),
+            r#"the source got 4 records after the stop, from producer id 7, producer id 8 (transactional.id "a\"\n")"#
+        );
+        assert_eq!(watch.ended().late_writes(), None);
+    }
+}

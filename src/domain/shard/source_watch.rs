@@ -1,0 +1,33 @@
+//! Records the watch on the source of a stopped topic. Must not decide what the watch finds.
+
+use std::sync::Arc;
+
+use super::Draft;
+use crate::domain::state_topic::source_watch::SourceWatch;
+
+impl Draft<'_> {
+    /// Records a watch that was computed from the topic's record with `state_epoch`. False if a command has changed the record since.
+    pub(crate) fn record_watch(
+        &mut self,
+        mirror: &Arc<str>,
+        topic: &Arc<str>,
+        state_epoch: i32,
+        watch: SourceWatch,
+    ) -> bool {
+        let known = self.topic(mirror, topic);
+        let is_current = known.is_some_and(|known| known.state_epoch == state_epoch);
+        if is_current {
+            self.update_topic(mirror, topic, |new| new.source_watch = Some(watch));
+        }
+        is_current
+    }
+
+    /// Ends the watch of a topic if it has an alarm.
+    pub(crate) fn acknowledge_late_writes(&mut self, mirror: &Arc<str>, topic: &Arc<str>) {
+        self.update_topic(mirror, topic, |new| {
+            if new.late_writes().is_some() {
+                new.source_watch = new.source_watch.as_ref().map(SourceWatch::ended);
+            }
+        });
+    }
+}

@@ -1,0 +1,112 @@
+//! The watch on the source of a stopped topic, as the state topic records it. Must not decide what it finds.
+
+use std::fmt;
+use std::sync::Arc;
+
+use crate::domain::types::{ProducerId, TopicId};
+
+/// The watch on a source topic, from the end of its stop until the next start.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct SourceWatch {
+    /// The beginning of the watch, in milliseconds since 1970.
+    pub began_ms: i64,
+    /// The watch has ended, and does not begin again for this stop.
+    pub is_over: bool,
+    /// The source topic that `partitions` is about.
+    pub topic_id: TopicId,
+    /// By index. Empty until the source has listed the topic.
+    pub partitions: Vec<WatchedPartition>,
+    /// The first producers that wrote after the stop.
+    pub producers: Vec<LateProducer>,
+}
+
+/// A partition of a watched topic.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct WatchedPartition {
+    /// Offsets from here on are not counted yet; -1 until the leader has responded.
+    pub end: i64,
+    /// The records that producers have written since the stop.
+    pub records: i64,
+    /// The offset of the first of them; -1 without records.
+    pub first_offset: i64,
+}
+
+impl WatchedPartition {
+    /// A partition without new records below `end`.
+    pub(crate) const fn at(end: i64) -> Self {
+        Self {
+            end,
+            records: 0,
+            first_offset: -1,
+        }
+    }
+}
+
+/// A producer that wrote to the source after the stop.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct LateProducer {
+    /// The id in its batches.
+    pub producer_id: ProducerId,
+    /// Its `transactional.id`, if a broker has named it.
+    pub transactional_id: Option<Arc<str>>,
+}
+
+impl fmt::Display for LateProducer {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "producer id {}", self.producer_id)?;
+        match &self.transactional_id {
+            // Any client chooses this text. The quotes keep it from acting in a terminal or on the page.
+            Some(id) => write!(f, " (transactional.id {id:?})"),
+            None => Ok(()),
+        }
+    }
+}
+
+/// The records that producers wrote to a source topic after its stop.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct LateWrites {
+    /// Their number.
+    pub records: i64,
+    /// The first of their producers. A producer that is not idempotent has no id.
+    pub producers: Vec<LateProducer>,
+}
+
+impl LateWrites {
+    /// The remedy. Its command lacks mirror and topic.
+    pub(crate) const REMEDY: &str = "move the producers to the destination; if the source stays in use on purpose, truemirror recover \
+                                     acknowledges this";
+}
+
+impl fmt::Display for LateWrites {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let plural = if self.records == 1 { "" } else { "s" };
+        let records = self.records;
+        write!(f, "the source got {records} record{plural} after the stop")?;
+        for (index, producer) in self.producers.iter().enumerate() {
+            let lead = if index == 0 { ", from" } else { "," };
+            write!(f, "{lead} {producer}")?;
+        }
+        Ok(())
+    }
+}
+
+impl SourceWatch {
+    /// The alarm of this watch, if it has one.
+    pub(crate) fn late_writes(&self) -> Option<LateWrites> {
+        let records = self.partitions.iter().map(|one| one.records);
+        let records = records.fold(0, i64::saturating_add);
+        (records > 0).then(|| LateWrites {
+            records,
+            producers: self.producers.clone(),
+        })
+    }
+
+    /// This watch after its end.
+    pub(crate) fn ended(&self) -> Self {
+        Self {
+            began_ms: self.began_ms,
+            is_over: true,
+            ..Self::default()
+        }
+    }
+}
