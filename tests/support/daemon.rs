@@ -356,9 +356,7 @@ impl Daemon {
             .unwrap()
             .push(format!("{START_MARK} {:?}", self.arguments));
         let mut child = process::spawn(
-            std::env::var("TRUEMIRROR_TEST_DAEMON")
-                .as_deref()
-                .unwrap_or(env!("CARGO_BIN_EXE_truemirror")),
+            &program(),
             &self.arguments,
             Stdio::piped(),
             Stdio::piped(),
@@ -407,6 +405,12 @@ impl Drop for Daemon {
             );
         }
     }
+}
+
+/// The program under test: `TRUEMIRROR_TEST_DAEMON`, or the build of the tests.
+pub fn program() -> String {
+    let own = || env!("CARGO_BIN_EXE_truemirror").to_owned();
+    std::env::var("TRUEMIRROR_TEST_DAEMON").unwrap_or_else(|_| own())
 }
 
 /// The signal that ended a process, if one did.

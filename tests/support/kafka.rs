@@ -68,6 +68,8 @@ pub struct ClusterOptions {
     pub proxied: bool,
     /// Security protocol of the clients' listener; keys and users come by `server_properties`.
     pub client_protocol: String,
+    /// Brokers have a third listener, see [`KafkaCluster::application_bootstrap`].
+    pub application_listener: bool,
     /// Heap of a broker.
     pub heap_mib: u32,
 }
@@ -87,6 +89,7 @@ impl ClusterOptions {
             kafka_version: default_version(),
             proxied: false,
             client_protocol: "PLAINTEXT".into(),
+            application_listener: false,
             heap_mib: 320,
         }
     }
@@ -172,6 +175,7 @@ struct Node {
     log: PathBuf,
     client_port: u16,
     internal_port: u16,
+    application_port: u16,
     child: Option<Child>,
     paused: bool,
 }
@@ -214,6 +218,7 @@ impl KafkaCluster {
                     log: cluster.directory.join(format!("node-{id}.log")),
                     client_port: process::free_port(),
                     internal_port: process::free_port(),
+                    application_port: process::free_port(),
                     child: None,
                     paused: false,
                 };
@@ -262,6 +267,18 @@ impl KafkaCluster {
             .broker_ids()
             .into_iter()
             .map(|id| format!("127.0.0.1:{}", nodes[&id].internal_port));
+        servers.collect::<Vec<_>>().join(",")
+    }
+
+    /// The same brokers on their listeners `APPLICATION`: `SASL_PLAINTEXT`, never behind a proxy. ACLs apply to their clients, while
+    /// every client of the internal listener is a super user. librdkafka is built without TLS, so it cannot use a secured `CLIENT`.
+    pub fn application_bootstrap(&self) -> String {
+        assert!(self.options.application_listener);
+        let nodes = self.nodes();
+        let servers = self
+            .broker_ids()
+            .into_iter()
+            .map(|id| format!("127.0.0.1:{}", nodes[&id].application_port));
         servers.collect::<Vec<_>>().join(",")
     }
 
@@ -961,10 +978,20 @@ impl KafkaCluster {
             (false, true) => "controller",
             (false, false) => "broker",
         };
+        let (application, its_protocol) = match self.options.application_listener {
+            true => (
+                format!(",APPLICATION://127.0.0.1:{}", node.application_port),
+                ",APPLICATION:SASL_PLAINTEXT",
+            ),
+            false => (String::new(), ""),
+        };
         let mut listeners = Vec::new();
         if id < CONTROLLER_ID {
             listeners.push(format!("CLIENT://127.0.0.1:{}", node.client_port));
-            listeners.push(format!("INTERNAL://127.0.0.1:{}", node.internal_port));
+            listeners.push(format!(
+                "INTERNAL://127.0.0.1:{}{application}",
+                node.internal_port
+            ));
         }
         if controller {
             listeners.push(format!("CONTROLLER://{}", self.controllers()[&id]));
@@ -992,7 +1019,7 @@ impl KafkaCluster {
             (
                 "listener.security.protocol.map",
                 format!(
-                    "CLIENT:{},INTERNAL:PLAINTEXT,CONTROLLER:PLAINTEXT",
+                    "CLIENT:{},INTERNAL:PLAINTEXT,CONTROLLER:PLAINTEXT{its_protocol}",
                     self.options.client_protocol
                 ),
             ),
@@ -1005,7 +1032,7 @@ impl KafkaCluster {
             properties.push((
                 "advertised.listeners",
                 format!(
-                    "CLIENT://127.0.0.1:{},INTERNAL://127.0.0.1:{}",
+                    "CLIENT://127.0.0.1:{},INTERNAL://127.0.0.1:{}{application}",
                     self.advertised_port(id, node),
                     node.internal_port
                 ),

@@ -37,6 +37,7 @@ pub mod slots;
 pub mod status;
 pub mod steps;
 pub mod stillness;
+pub mod streams;
 
 use std::sync::OnceLock;
 use std::time::Duration;

@@ -372,6 +372,7 @@ fn enqueue(
 pub struct Load {
     stop: Arc<AtomicBool>,
     delivered: Arc<AtomicU64>,
+    failed: Arc<AtomicU64>,
     thread: Option<std::thread::JoinHandle<LoadCounts>>,
 }
 
@@ -418,16 +419,18 @@ impl Load {
     ) -> Self {
         let stop = Arc::new(AtomicBool::new(false));
         let delivered = Arc::new(AtomicU64::new(0));
-        let (stopped, counter) = (Arc::clone(&stop), Arc::clone(&delivered));
+        let failed = Arc::new(AtomicU64::new(0));
+        let (stopped, counters) = (Arc::clone(&stop), [&delivered, &failed].map(Arc::clone));
         let (bootstrap, options) = (bootstrap.to_owned(), options.clone());
         let partitions = partitions.to_vec();
         let thread = std::thread::Builder::new()
             .name("load".into())
-            .spawn(move || run_load(&bootstrap, rate, &partitions, &options, &stopped, &counter))
+            .spawn(move || run_load(&bootstrap, rate, &partitions, &options, &stopped, &counters))
             .unwrap();
         Self {
             stop,
             delivered,
+            failed,
             thread: Some(thread),
         }
     }
@@ -435,6 +438,11 @@ impl Load {
     /// Acknowledged records so far.
     pub fn delivered(&self) -> u64 {
         self.delivered.load(Ordering::Relaxed)
+    }
+
+    /// Records that have failed for good so far.
+    pub fn failed(&self) -> u64 {
+        self.failed.load(Ordering::Relaxed)
     }
 
     /// Stops, waits for the last acknowledgements, and returns the counts.
@@ -459,7 +467,7 @@ fn run_load(
     partitions: &[(String, i32)],
     options: &ProducerOptions,
     stop: &AtomicBool,
-    counter: &AtomicU64,
+    [delivered, failed]: &[Arc<AtomicU64>; 2],
 ) -> LoadCounts {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
@@ -497,6 +505,7 @@ fn run_load(
                 Ok(offset) => offset,
                 Err(why) => {
                     counts.failed += 1;
+                    failed.fetch_add(1, Ordering::Relaxed);
                     let after = begin.elapsed();
                     let first = || format!("record {at} of {sent}, after {after:?}: {why}");
                     counts.first_failure.get_or_insert_with(first);
@@ -507,7 +516,7 @@ fn run_load(
             let last = counts.last_offset.entry(partition.clone()).or_insert(-1);
             *last = offset.max(*last);
             *counts.delivered.entry(partition).or_default() += 1;
-            counter.fetch_add(1, Ordering::Relaxed);
+            delivered.fetch_add(1, Ordering::Relaxed);
         }
     }
 }

@@ -46,12 +46,14 @@ pub async fn paste(script: &str, kafka: &KafkaCluster, files: &[(String, String)
     assert!(ran.status.success(), "{script}\n{printed}");
 }
 
-/// The same for clusters of one broker without an administrator's login: the commands go to their plain listeners, where every client is
+/// The same for clusters without an administrator's login: the commands go to their plain listeners, where every client is
 /// a super user.
 pub async fn paste_as_super_user(script: &str, clusters: &[&KafkaCluster]) {
     let (mut script, mut files) = (script.to_owned(), Vec::new());
     for cluster in clusters {
-        let option = |server: String| format!("--bootstrap-server {server} ");
+        // A printed command names the first server.
+        let option =
+            |all: String| format!("--bootstrap-server {} ", all.split(',').next().unwrap());
         let (printed, plain) = (cluster.bootstrap(), cluster.direct_bootstrap());
         script = script.replace(&option(printed), &option(plain));
         files.push((admin_file(cluster), String::new()));

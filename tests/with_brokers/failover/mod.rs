@@ -6,6 +6,6 @@ mod forecast;
 mod forgotten_producers;
 mod interrupted_stop;
 mod late_changes;
-mod long;
+pub(crate) mod long;
 pub(crate) mod runbook;
 mod silent_source;

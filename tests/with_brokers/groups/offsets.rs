@@ -512,17 +512,14 @@ async fn a_source_that_is_frozen_at_the_start_is_synced_when_it_is_back() {
 
 /// For `tests/run full`: a broker restarts, and Java applications run.
 mod long {
-    use std::path::Path;
-    use std::process::Stdio;
-
     use crate::brokers::protocol;
     use kafka_protocol::messages::ListGroupsRequest;
-    use tokio::process::Command;
 
     use super::*;
     use crate::support::checker::read_all;
     use crate::support::kafka::ClusterOptions;
     use crate::support::producer::TestRecord;
+    use crate::support::streams::Count;
 
     #[tokio::test(flavor = "multi_thread")]
     async fn configs_of_groups_follow_the_source_and_only_copies_are_removed() {
@@ -576,38 +573,18 @@ mod long {
 
     /// Runs `tests/kafka/streams/Count.java` until its group has committed the end of `in`.
     async fn count(cluster: &KafkaCluster) {
-        let kafka = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/kafka");
-        let libs = kafka.join("target/streams");
-        let mut maven = Command::new("mvn");
-        maven.args(["-q", "-B", "dependency:copy-dependencies", "-f"]);
-        maven.arg(kafka.join("streams/pom.xml"));
-        maven.arg(format!("-DoutputDirectory={}", libs.display()));
-        static FETCHED: tokio::sync::OnceCell<bool> = tokio::sync::OnceCell::const_new();
-        assert!(
-            *FETCHED
-                .get_or_init(async || maven.status().await.unwrap().success())
-                .await
-        );
-        let state = tempfile::tempdir().unwrap();
-        let mut application = Command::new("java")
-            .args(["-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-cp"])
-            .args([libs.join("*"), kafka.join("streams/Count.java")])
-            .args([&cluster.direct_bootstrap(), "app", "in", "out"])
-            .arg(state.path())
-            .stdin(Stdio::piped())
-            .kill_on_drop(true)
-            .spawn()
-            .unwrap();
+        let mut application = Count::launch("in", "out", &[]).await;
+        application.start(&cluster.direct_bootstrap()).await;
         let end = end_of(cluster, "in").await;
         poll_until("the application has read its input", async || {
-            assert_eq!(application.try_wait().unwrap(), None);
+            application.assert_alive();
             let found = offset(cluster, "app", "in", 0).await;
             (found == Some(end))
                 .then_some(())
                 .ok_or_else(|| format!("{found:?}"))
         })
         .await;
-        assert!(application.wait().await.unwrap().success());
+        assert_eq!(application.close().await, [""; 0]);
         let groups = cluster.admin(5, &ListGroupsRequest::default()).await.groups;
         let group = groups
             .iter()

@@ -1,4 +1,4 @@
-//! Limits of time: how soon records flow again after kills, freezes and lost hosts, and how soon many partitions stop. `tests/run` runs these
+//! Limits of time: how soon records flow again after kills, freezes and lost hosts, and how soon many partitions stop or switch. `tests/run` runs these
 //! tests one at a time, with the program of the packages.
 
 mod first_copy;
@@ -9,3 +9,4 @@ mod isolation;
 mod kills;
 mod state_loading;
 mod stops;
+mod switches;

@@ -18,8 +18,16 @@ pub(super) const PARTITIONS: i32 = 3;
 /// Name and protocol of each group.
 pub(super) const GROUPS: [(&str, &str); 2] = [("billing", "classic"), ("shipping", "consumer")];
 
+/// The records that a producer writes at a time.
+const ROUND: usize = 15;
+
 /// The time limit of a request. After it a client gives up a dead cluster.
 const PATIENCE: Duration = Duration::from_secs(10);
+
+/// The key of a record. Each key belongs to one partition.
+pub(super) fn key(partition: i32, number: usize) -> String {
+    format!("{partition}-{}", number % 7)
+}
 
 /// The history of the applications on all clusters. Each record has a value of its own: `record NUMBER`.
 #[derive(Debug, Default)]
@@ -29,6 +37,8 @@ pub(super) struct Memory {
     pub(super) acknowledged: Mutex<BTreeMap<bool, BTreeSet<usize>>>,
     /// The numbers of the records that each group has read.
     pub(super) read: Mutex<BTreeMap<&'static str, BTreeSet<usize>>>,
+    /// The records that a group has read once more.
+    pub(super) repeated: Mutex<Vec<(&'static str, usize)>>,
 }
 
 impl Memory {
@@ -58,24 +68,30 @@ impl Memory {
     }
 }
 
+/// When the threads end.
+#[derive(Debug, Default)]
+struct Ends {
+    now: AtomicBool,
+    at_error: AtomicBool,
+}
+
 /// Threads that run until they are told to end.
 #[derive(Debug)]
 pub(super) struct Applications {
-    ends: Arc<AtomicBool>,
+    ends: Arc<Ends>,
     threads: Vec<JoinHandle<()>>,
 }
 
 impl Applications {
     fn start<T: Send + 'static>(
-        bootstrap: &str,
+        client: &ClientConfig,
         memory: &Arc<Memory>,
         kinds: [T; 2],
-        run: fn(ClientConfig, T, &Memory, &AtomicBool),
+        run: fn(ClientConfig, T, &Memory, &Ends),
     ) -> Self {
-        let ends = Arc::new(AtomicBool::new(false));
+        let ends = Arc::new(Ends::default());
         let threads = kinds.map(|kind| {
-            let mut config = ClientConfig::new();
-            config.set("bootstrap.servers", bootstrap);
+            let config = client.clone();
             let (memory, ends) = (Arc::clone(memory), Arc::clone(&ends));
             std::thread::spawn(move || run(config, kind, &memory, &ends))
         });
@@ -83,16 +99,21 @@ impl Applications {
         Self { ends, threads }
     }
 
-    pub(super) fn producers(bootstrap: &str, memory: &Arc<Memory>) -> Self {
-        Self::start(bootstrap, memory, [false, true], produce)
+    pub(super) fn producers(client: &ClientConfig, memory: &Arc<Memory>) -> Self {
+        Self::start(client, memory, [false, true], produce)
     }
 
-    pub(super) fn consumers(bootstrap: &str, memory: &Arc<Memory>) -> Self {
-        Self::start(bootstrap, memory, GROUPS, consume)
+    pub(super) fn consumers(client: &ClientConfig, memory: &Arc<Memory>) -> Self {
+        Self::start(client, memory, GROUPS, consume)
+    }
+
+    /// From now on a producer ends at its first error, as an application does that may not write.
+    pub(super) fn end_at_error(&self) {
+        self.ends.at_error.store(true, Ordering::Relaxed);
     }
 
     pub(super) async fn end(mut self) {
-        self.ends.store(true, Ordering::Relaxed);
+        self.ends.now.store(true, Ordering::Relaxed);
         for thread in std::mem::take(&mut self.threads) {
             tokio::task::spawn_blocking(|| thread.join().unwrap())
                 .await
@@ -103,12 +124,12 @@ impl Applications {
 
 impl Drop for Applications {
     fn drop(&mut self) {
-        self.ends.store(true, Ordering::Relaxed);
+        self.ends.now.store(true, Ordering::Relaxed);
     }
 }
 
 /// Writes to all partitions, and begins with a new producer after every error. A transactional producer aborts every fourth transaction.
-fn produce(mut config: ClientConfig, transactional: bool, memory: &Memory, ends: &AtomicBool) {
+fn produce(mut config: ClientConfig, transactional: bool, memory: &Memory, ends: &Ends) {
     let patience = PATIENCE.as_millis().to_string();
     config
         .set("enable.idempotence", "true")
@@ -118,22 +139,30 @@ fn produce(mut config: ClientConfig, transactional: bool, memory: &Memory, ends:
             .set("transactional.id", "writer")
             .set("transaction.timeout.ms", &patience);
     }
-    while !ends.load(Ordering::Relaxed) {
+    while !ends.now.load(Ordering::Relaxed) {
         let producer: FutureProducer = config.create().unwrap();
         if transactional && producer.init_transactions(PATIENCE).is_err() {
             continue;
         }
-        for round in (0..).take_while(|_| !ends.load(Ordering::Relaxed)) {
+        for round in (0..).take_while(|_| !ends.now.load(Ordering::Relaxed)) {
             let aborts = transactional && round % 4 == 3;
-            let Some(numbers) = write(&producer, transactional, aborts, memory) else {
-                break;
-            };
+            let written = write(&producer, transactional, aborts, memory);
             let mut acknowledged = memory.acknowledged.lock().unwrap();
             acknowledged
                 .entry(transactional)
                 .or_default()
-                .extend(numbers);
+                .extend(written.iter().flatten());
             drop(acknowledged);
+            let is_complete = |numbers: &Vec<usize>| aborts || numbers.len() == ROUND;
+            if ends.at_error.load(Ordering::Relaxed) && !written.as_ref().is_some_and(is_complete) {
+                if transactional {
+                    let _else_it_times_out = producer.abort_transaction(PATIENCE);
+                }
+                return;
+            }
+            if written.is_none() {
+                break;
+            }
             std::thread::sleep(Duration::from_millis(100));
         }
     }
@@ -149,10 +178,11 @@ fn write(
     if transactional {
         producer.begin_transaction().ok()?;
     }
-    let sent = (0..PARTITIONS).cycle().take(15).map(|partition| {
+    let sent = (0..PARTITIONS).cycle().take(ROUND).map(|partition| {
         let number = memory.next.fetch_add(1, Ordering::Relaxed);
-        let value = format!("record {number}");
-        let record = FutureRecord::<(), _>::to(TOPIC)
+        let (key, value) = (key(partition, number), format!("record {number}"));
+        let record = FutureRecord::to(TOPIC)
+            .key(&key)
             .partition(partition)
             .payload(&value);
         Some((number, producer.send_result(record).ok()?))
@@ -183,7 +213,7 @@ fn consume(
     mut config: ClientConfig,
     (group, protocol): (&'static str, &str),
     memory: &Memory,
-    ends: &AtomicBool,
+    ends: &Ends,
 ) {
     config
         .set("group.id", group)
@@ -196,17 +226,14 @@ fn consume(
     }
     let consumer: BaseConsumer = config.create().unwrap();
     consumer.subscribe(&[TOPIC]).unwrap();
-    while !ends.load(Ordering::Relaxed) {
+    while !ends.now.load(Ordering::Relaxed) {
         if let Some(Ok(record)) = consumer.poll(Duration::from_millis(100)) {
             let value = std::str::from_utf8(record.payload().unwrap()).unwrap();
             let number = value.strip_prefix("record ").unwrap().parse().unwrap();
-            memory
-                .read
-                .lock()
-                .unwrap()
-                .entry(group)
-                .or_default()
-                .insert(number);
+            let mut read = memory.read.lock().unwrap();
+            if !read.entry(group).or_default().insert(number) {
+                memory.repeated.lock().unwrap().push((group, number));
+            }
         }
     }
 }

@@ -1,12 +1,17 @@
-//! Six failovers in a row between two clusters of three brokers, under load and by the commands of the runbook. librdkafka judges.
+//! Six failovers in a row between two clusters of three brokers, under load and by the commands of the runbook. librdkafka judges. The
+//! modules do the same with `switch` and a pair.
 
 mod applications;
+mod kills;
+pub(crate) mod pair;
+mod switches;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::process::Output;
 use std::sync::Arc;
 
 use kafka_protocol::messages::MetadataRequest;
+use rdkafka::ClientConfig;
 use regex::Regex;
 
 use self::applications::{Applications, GROUPS, Memory, PARTITIONS, TOPIC};
@@ -22,8 +27,8 @@ use crate::support::process::free_port;
 use crate::support::steps::reconfigure;
 
 /// A cluster, and the process that copies into it.
-struct Site {
-    kafka: KafkaCluster,
+pub(crate) struct Site {
+    pub(crate) kafka: KafkaCluster,
     mirror: &'static str,
     daemon: Option<Daemon>,
 }
@@ -31,16 +36,19 @@ struct Site {
 /// The numbers of the records that consumers see, by partition and offset.
 type Log = BTreeMap<(i32, i64), usize>;
 
+/// The members of a cluster that was killed leave their groups soon after its return.
+fn three_brokers(name: &str) -> ClusterOptions {
+    ClusterOptions::three_brokers(name)
+        .with("default.replication.factor", "3")
+        .with("min.insync.replicas", "2")
+        .with("transaction.state.log.replication.factor", "3")
+        .with("broker.session.timeout.ms", "20000")
+        .with("group.consumer.min.session.timeout.ms", "10000")
+        .with("group.consumer.session.timeout.ms", "10000")
+}
+
 impl Site {
-    async fn start(mirror: &'static str) -> Self {
-        // The members of a cluster that was killed leave their groups soon after its return.
-        let options = ClusterOptions::three_brokers(&format!("long-{mirror}"))
-            .with("default.replication.factor", "3")
-            .with("min.insync.replicas", "2")
-            .with("transaction.state.log.replication.factor", "3")
-            .with("broker.session.timeout.ms", "20000")
-            .with("group.consumer.min.session.timeout.ms", "10000")
-            .with("group.consumer.session.timeout.ms", "10000");
+    async fn start(mirror: &'static str, options: ClusterOptions) -> Self {
         let kafka = KafkaCluster::start(options).await;
         let daemon = None;
         Self {
@@ -122,11 +130,11 @@ impl Site {
         offsets.map(|(offset, _)| offset).collect()
     }
 
-    async fn topic_id(&self) -> uuid::Uuid {
+    async fn topic_id(&self, wanted: &str) -> uuid::Uuid {
         let request = MetadataRequest::default().with_topics(None);
         let topics = self.kafka.admin(12, &request).await.topics.into_iter();
         let mut found =
-            topics.filter(|topic| topic.name.as_ref().is_some_and(|name| **name == *TOPIC));
+            topics.filter(|topic| topic.name.as_ref().is_some_and(|name| **name == *wanted));
         found.next().unwrap().topic_id
     }
 
@@ -227,7 +235,7 @@ async fn fail_over_unplanned(
 
 /// Starts the copy from the active cluster into the other cluster. Returns whether truemirror has cut the topic, and whether it has deleted it. Both are as foreseen.
 async fn go_back(from: &mut Site, to: &mut Site, policy: Option<(&str, &str)>) -> [bool; 2] {
-    let topic_id = to.topic_id().await;
+    let topic_id = to.topic_id(TOPIC).await;
     let is_new = to.daemon.is_none();
     let file = if is_new {
         let (code, printed) = offline("reverse", &from.daemon().config_file(), &[]).await;
@@ -284,7 +292,7 @@ async fn go_back(from: &mut Site, to: &mut Site, policy: Option<(&str, &str)>) -
         )
     };
     to.until(DESCRIBE, &["3 MIRRORING"]).await;
-    let done = [cuts(to) > cuts_before, to.topic_id().await != topic_id];
+    let done = [cuts(to) > cuts_before, to.topic_id(TOPIC).await != topic_id];
     assert_eq!(done, foreseen, "cut and deleted: {printed}");
     done
 }
@@ -308,7 +316,10 @@ async fn assert_nothing_is_skipped(active: &Site, memory: &Memory) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn six_failovers_lose_no_record_and_misplace_no_group() {
-    let (mut eu, mut us) = tokio::join!(Site::start("us-to-eu"), Site::start("eu-to-us"));
+    let (mut eu, mut us) = tokio::join!(
+        Site::start("us-to-eu", three_brokers("long-eu")),
+        Site::start("eu-to-us", three_brokers("long-us"))
+    );
     let own = [
         ("retention.ms", "864000000"),
         ("max.message.bytes", "500000"),
@@ -338,8 +349,9 @@ async fn six_failovers_lose_no_record_and_misplace_no_group() {
 
     let memory = Arc::new(Memory::default());
     let start = |site: &Site| {
-        let bootstrap = site.kafka.direct_bootstrap();
-        [Applications::producers, Applications::consumers].map(|start| start(&bootstrap, &memory))
+        let mut client = ClientConfig::new();
+        client.set("bootstrap.servers", site.kafka.direct_bootstrap());
+        [Applications::producers, Applications::consumers].map(|start| start(&client, &memory))
     };
     let (mut active, mut passive) = (&mut eu, &mut us);
     let mut applications = start(active);
