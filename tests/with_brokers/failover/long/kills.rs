@@ -12,7 +12,7 @@ use crate::support::kafka::ClusterOptions;
 use crate::support::poll_until;
 use crate::support::producer::{Producer, ProducerOptions, records};
 use crate::support::proxy::{Action, Rule};
-use crate::support::status::{is_in, partition, scaled};
+use crate::support::status::{is_in, scaled};
 use crate::support::steps::{arrives, end_of};
 
 const TOPIC: &str = "orders";
@@ -58,15 +58,11 @@ async fn is_stopped(site: &mut Site) -> bool {
     status.is_ok_and(|status| is_in(&status, TOPIC, 0, "STOPPED"))
 }
 
-/// Once the destination is writable, the source is down, fenced, or the copy of the pair.
+/// Once the destination is writable, the source is down, or has the fence of the switch or of the pair.
 async fn assert_one_writable_side(pair: &mut Pair) {
-    let is_down = pair.active.kafka.pid(1).is_none();
-    if is_down || !is_stopped(&mut pair.passive).await || is_fenced(&pair.active).await {
-        return;
+    if pair.active.kafka.pid(1).is_some() && is_stopped(&mut pair.passive).await {
+        assert!(is_fenced(&pair.active).await, "both sides are writable");
     }
-    let status = pair.active.daemon().status().await.unwrap();
-    let is_copy = partition(&status, TOPIC, 0).is_some_and(|one| one["state"] != "STOPPED");
-    assert!(is_copy, "both sides are writable: {status}");
 }
 
 /// Watches both sides until the command ends. True if it has succeeded.

@@ -48,15 +48,15 @@ pub(crate) fn application() -> ProducerOptions {
     }
 }
 
-async fn allow_everything(cluster: &KafkaCluster, user: &str) {
-    let resources = [
-        (TOPIC, "*"),
-        (GROUP, "*"),
-        (TRANSACTIONAL_ID, "*"),
-        (CLUSTER, "kafka-cluster"),
-    ];
-    let rule = |(kind, name)| acls::rule((kind, name, LITERAL), user, "*", ALL, ALLOW);
-    acls::create(cluster, &resources.map(rule)).await;
+/// Applications get no right on the cluster: the hand-over of a fence would take them for truemirror.
+const OF_CLIENTS: [(i8, &str); 3] = [(TOPIC, "*"), (GROUP, "*"), (TRANSACTIONAL_ID, "*")];
+
+async fn allow_all(cluster: &KafkaCluster, user: &str, resources: &[(i8, &str)]) {
+    let rules: Vec<_> = resources
+        .iter()
+        .map(|&(kind, name)| acls::rule((kind, name, LITERAL), user, "*", ALL, ALLOW))
+        .collect();
+    acls::create(cluster, &rules).await;
 }
 
 impl Site {
@@ -74,7 +74,7 @@ impl Site {
             .with("listener.name.application.sasl.enabled.mechanisms", "PLAIN")
             .with("listener.name.application.plain.sasl.jaas.config", &users);
         let site = Box::pin(Self::start(mirror, options)).await;
-        allow_everything(&site.kafka, "application").await;
+        allow_all(&site.kafka, "application", &OF_CLIENTS).await;
         site
     }
 
@@ -177,7 +177,8 @@ impl Pair {
     pub(crate) async fn without_tls(options: impl Fn(&str) -> ClusterOptions) -> (Self, String) {
         let pair = Self::clusters(options, "SASL_PLAINTEXT").await;
         for site in [&pair.active, &pair.passive] {
-            allow_everything(&site.kafka, "mirror").await;
+            allow_all(&site.kafka, "mirror", &OF_CLIENTS).await;
+            allow_all(&site.kafka, "mirror", &[(CLUSTER, "kafka-cluster")]).await;
         }
         let password = secret_file(pair.active.kafka.directory(), PASSWORD);
         let keys = format!(
