@@ -60,7 +60,7 @@ pub(crate) fn deleted(watch: &mut SourceWatch) {
 pub(crate) enum Successor {
     /// The state topics show none. A way back can exist all the same.
     Unseen,
-    /// A way back has compared both logs and copies. It becomes FAILED at a record of another writer.
+    /// A way back has compared both logs and copies. It notices a record of another writer only at its next append.
     Mirrors,
     /// A way back does not copy now. Both logs are equal below this offset.
     Stands(i64),
@@ -101,6 +101,8 @@ pub(crate) struct Look {
     pub(crate) range: Range<i64>,
     /// The range lies below the baseline, so its records are no alarm.
     pub(crate) is_old_tail: bool,
+    /// A way back copies, and no record is counted. If the last batch of the range is a copy, the range needs no further read.
+    pub(crate) expects_copies: bool,
 }
 
 impl Look {
@@ -121,17 +123,15 @@ impl Look {
         let (next, start) = match successor {
             Successor::Unseen if is_old_tail => (kept, tail_start.unwrap_or(end)),
             _ if is_old_tail => (kept, end),
-            // The end stays, because this view of the way back can be older than a record of another writer.
-            Successor::Mirrors | Successor::HasReturned => {
-                (WatchedPartition::at(known.end.min(end)), end)
-            }
+            Successor::HasReturned => (WatchedPartition::at(known.end.min(end)), end),
             Successor::Stands(equal_end) => (kept, known.end.max(equal_end)),
-            Successor::Unseen => (kept, known.end),
+            Successor::Unseen | Successor::Mirrors => (kept, known.end),
         };
         Self {
             next,
             range: start.min(end)..end,
             is_old_tail,
+            expects_copies: successor == Successor::Mirrors && next.records == 0,
         }
     }
 
@@ -142,6 +142,10 @@ impl Look {
 
     /// The partition after the reads.
     pub(crate) fn result(&self, sample: &Sample) -> WatchedPartition {
+        if self.expects_copies && sample.late().next().is_none() {
+            // The end stays, because this view of the way back can be older than a record of another writer below the last copy.
+            return WatchedPartition::at(self.range.start);
+        }
         let mut next = self.next;
         if sample.first_counted.is_some_and(is_of_truemirror) {
             next = WatchedPartition::at(next.end);
@@ -314,7 +318,7 @@ mod tests {
             (at(-1), 15, Unseen, Some(10), 10..15, at(15)),
             (at(-1), 15, Mirrors, Some(10), 15..15, at(15)),
             (at(15), 20, Unseen, Some(10), 15..20, at(20)),
-            (at(15), 90, Mirrors, None, 90..90, at(15)),
+            (at(15), 90, Mirrors, None, 15..90, at(15)),
             (at(15), 90, Stands(80), None, 80..90, at(90)),
             (
                 alarmed(20, 5, 15),
@@ -325,12 +329,35 @@ mod tests {
                 alarmed(20, 5, 15),
             ),
             (alarmed(20, 5, 15), 10, Unseen, None, 10..10, at(10)),
-            (alarmed(20, 5, 15), 30, Mirrors, None, 30..30, at(20)),
+            (
+                alarmed(20, 5, 15),
+                30,
+                Mirrors,
+                None,
+                20..30,
+                alarmed(30, 5, 15),
+            ),
         ] {
             let look = Look::new(known, end, successor, tail_start);
             let found = (look.range.clone(), look.result(&Sample::default()));
             assert_eq!(found, (range, next), "{known:?} {successor:?}");
         }
+    }
+
+    #[test]
+    fn a_record_behind_the_copies_of_an_idle_way_back_counts_until_a_copy_replaces_it() {
+        let look = |known| Look::new(known, 22, Successor::Mirrors, None);
+        let written = Sample {
+            head: vec![batch(OURS, 15, 5), batch(7, 20, 2)],
+            ..Sample::default()
+        };
+        let known = look(WatchedPartition::at(15)).result(&written);
+        assert_eq!(known, alarmed(22, 2, 20));
+        let replaced = Sample {
+            first_counted: Some(ProducerId(OURS)),
+            ..Sample::default()
+        };
+        assert_eq!(look(known).result(&replaced), WatchedPartition::at(22));
     }
 
     #[test]

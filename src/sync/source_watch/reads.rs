@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use futures::future::join_all;
 
+use crate::domain::append::is_of_truemirror;
 use crate::domain::failover::forgotten_producers::{Look, Sample, Written};
 use crate::domain::types::{BrokerId, LeaderEpoch, TopicId, TopicPartition};
 use crate::kafka::cluster::{Cluster, Lane, Metadata};
@@ -54,6 +55,13 @@ impl Log {
     /// Makes the reads of a look. A log that has not grown and has no alarm needs no request.
     pub(super) async fn sample(&self, look: &Look) -> Result<Sample, ReadError> {
         let mut sample = Sample::default();
+        if look.expects_copies && !look.range.is_empty() {
+            let end = look.range.end;
+            let (last, _) = self.head(end.saturating_sub(1)..end, 1).await?;
+            if last.iter().any(|batch| is_of_truemirror(batch.producer_id)) {
+                return Ok(sample);
+            }
+        }
         if let Some(counted) = look.counted() {
             let (first, _) = self.head(counted, 1).await?;
             sample.first_counted = first.first().map(|batch| batch.producer_id);
