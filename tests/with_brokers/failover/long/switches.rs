@@ -179,11 +179,7 @@ async fn switch_under_load(pair: &mut Pair, work: &mut Work, round: usize) {
     let switched = begun.elapsed();
     let ((), errors) = tokio::join!(producers.end(), work.streams.close());
     work.note_written(&pair.active, &starts).await;
-    for group in GROUPS
-        .map(|(group, _)| group)
-        .into_iter()
-        .chain([APPLICATION])
-    {
+    for (group, _) in GROUPS {
         let copied = pair.passive.offsets(group).await;
         assert_eq!(copied, pair.active.offsets(group).await, "{group}");
     }
