@@ -17,6 +17,9 @@ use crate::support::{HANG, poll_until};
 const TOPIC: &str = "orders";
 const RETENTION: &str = "604800000";
 
+/// The result of a switch.
+const WRITABLE: &str = "the destination is writable";
+
 /// The commands below each heading of the runbook.
 pub(crate) struct Runbook {
     commands: BTreeMap<String, Vec<String>>,
@@ -117,13 +120,7 @@ async fn its_commands_move_fail_over_go_back_and_undo_what_is_held() {
     let directory = directory.path();
     source.write_scripts(
         directory,
-        &[
-            ("kafka-configs.sh", "org.apache.kafka.tools.ConfigCommand"),
-            (
-                "kafka-consumer-groups.sh",
-                "org.apache.kafka.tools.consumer.group.ConsumerGroupCommand",
-            ),
-        ],
+        &[("kafka-configs.sh", "org.apache.kafka.tools.ConfigCommand")],
     );
     let program = env!("CARGO_BIN_EXE_truemirror");
     std::os::unix::fs::symlink(program, directory.join("truemirror")).unwrap();
@@ -150,14 +147,11 @@ async fn its_commands_move_fail_over_go_back_and_undo_what_is_held() {
     wait_offset(destination, &group, TOPIC, 40).await;
 
     let moving = runbook.commands("Planned failover");
-    let [lag, verify, offsets, stop, describe] = moving else {
+    let [switch] = moving else {
         panic!("{moving:#?}");
     };
-    shell.until(&mut daemon, lag, "lag 0 records").await;
-    shell.until(&mut daemon, verify, "all equal").await;
-    shell.until(&mut daemon, offsets, &group).await;
-    shell.try_line(&mut daemon, stop).await.unwrap();
-    shell.until(&mut daemon, describe, "1 STOPPED").await;
+    let printed = shell.try_line(&mut daemon, switch).await.unwrap();
+    assert!(printed.contains(WRITABLE), "{printed}");
     poll_until("its configs are the source's", async || {
         let found = own_retention(destination).await;
         (found.as_deref() == Some(RETENTION))
@@ -182,22 +176,8 @@ async fn its_commands_move_fail_over_go_back_and_undo_what_is_held() {
     let mut other = Daemon::start(&back);
     wait_in(&mut other, TOPIC, 0, "MIRRORING").await;
     arrives(destination, source, &[TOPIC]).await;
-    for line in [lag, stop, describe] {
-        let line = line.replace("eu-to-us", "us-to-eu");
-        let words = if line.contains("describe") {
-            "1 partition"
-        } else {
-            ""
-        };
-        shell.until(&mut other, &line, words).await;
-    }
-    shell
-        .until(
-            &mut other,
-            &describe.replace("eu-to-us", "us-to-eu"),
-            "1 STOPPED",
-        )
-        .await;
+    let switch_back = switch.replace("eu-to-us", "us-to-eu");
+    shell.until(&mut other, &switch_back, WRITABLE).await;
     shell.until(&mut other, forget, "").await;
     other.kill();
     let kept = batches(destination, TOPIC, 0).await;
@@ -341,5 +321,46 @@ mod long {
         arrives(new, old, &[TOPIC]).await;
         let rescued = rescue_topics(old, TOPIC).await;
         assert_eq!(restored(old, &rescued[0]).await, doomed);
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn its_commands_go_there_and_back_with_a_pair() {
+        let runbook = Runbook::of_docs();
+        let commands = runbook.commands("There and back with a pair");
+        let [set_up @ .., there, back] = commands else {
+            panic!("{commands:#?}");
+        };
+        let turn = proxied_pair().await;
+        let (eu, us) = (turn.source, turn.destination);
+        let directory = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
+        let directory = directory.path();
+        let program = env!("CARGO_BIN_EXE_truemirror");
+        std::os::unix::fs::symlink(program, directory.join("truemirror")).unwrap();
+        let shell = Shell {
+            directory,
+            source: eu.direct_bootstrap(),
+            destination: us.direct_bootstrap(),
+        };
+        let topic = unique("weekly");
+        eu.create_topic(&topic, 1, 1, &[]).await;
+        produce(eu, &topic, 0, &records(1, 100)).await;
+        let text = config(&shell.source, &shell.destination, &[&topic], "")
+            .replace("\"test\"", "\"eu-to-us\"\npair = \"us-to-eu\"");
+        std::fs::write(directory.join("truemirror.toml"), &text).unwrap();
+        let mut to_us = Daemon::start(&text);
+        wait_mirrored(&mut to_us, &topic, 0).await;
+        for line in set_up {
+            shell.run("nobody:1", line).await.unwrap();
+        }
+        let reversed = std::fs::read_to_string(directory.join("us-to-eu.toml")).unwrap();
+        let mut to_eu = Daemon::start(&reversed);
+
+        shell.try_line(&mut to_us, there).await.unwrap();
+        produce(us, &topic, 0, &records(2, 10)).await;
+        wait_mirrored(&mut to_eu, &topic, 0).await;
+        shell.try_line(&mut to_eu, back).await.unwrap();
+        produce(eu, &topic, 0, &records(3, 10)).await;
+        arrives(eu, us, &[&topic]).await;
+        assert_eq!(end_of(us, &topic).await, 120);
     }
 }
