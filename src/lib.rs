@@ -53,6 +53,7 @@
 //! | A stop finds the source dead | `mirror/stop/source_liveness.rs` |
 //! | A stop writes a control record, or none | `domain/partition/late.rs`; `mirror/ownership.rs` holds back the appends of a former owner |
 //! | A stop copies new partitions first | `domain/failover/additions.rs` |
+//! | A stop raises the leader epochs | `domain/failover/epochs.rs`; `sync/epochs` holds the elections |
 //! | Producers write to the source after a stop | `sync/source_watch`; `domain/failover/forgotten_producers.rs` decides |
 //! | A topic is created | `sync/topics/create.rs` |
 //! | A group offset is committed | `sync/groups/commit.rs`; `sync/groups/inherited.rs` moves groups back after a truncation |

@@ -40,7 +40,7 @@ use crate::sync::read_only::{self, ReadOnly};
 use crate::sync::removals::Previews;
 use crate::sync::topics::{self, TopicsOptions};
 use crate::sync::write_fence::WriteFence;
-use crate::sync::{acls, group_configs, quotas, source_watch};
+use crate::sync::{acls, epochs, group_configs, quotas, source_watch};
 use crate::takeover::Takeover;
 
 /// Shared by all mirrors.
@@ -390,6 +390,7 @@ impl Mirrors {
             )));
         }
         sync_jobs.push(Box::pin(configs.run()));
+        sync_jobs.push(Box::pin(epochs::run(context.clone())));
         // Runs also with read_only = "detect", to remove ACLs of an earlier configuration.
         sync_jobs.push(Box::pin(read_only::run(read_only)));
         sync_jobs.push(Box::pin(write_fence.run()));

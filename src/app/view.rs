@@ -32,12 +32,15 @@ use crate::metrics::Metrics;
 use crate::mirror::status::cluster_status;
 use crate::server::{ConfiguredMirror, Sources};
 use crate::sync::configs::ConfigSync;
+use crate::sync::epochs;
 use crate::sync::forecast::Forecaster;
 use crate::sync::jobs::Jobs;
 use crate::sync::listing::Lister;
 use crate::sync::removals::Previews;
 use crate::sync::write_fence::WriteFence;
-use crate::wire::mirror_rpc::{DescribeClusterMirrorsRequest, MirrorRemovals, RemovalQuery};
+use crate::wire::mirror_rpc::{
+    DescribeClusterMirrorsRequest, EpochForecast, MirrorRemovals, RemovalQuery,
+};
 
 /// Time limit for the connection to another process, and for its response. The status page waits meanwhile.
 const PEER_TIMEOUT: Duration = Duration::from_secs(3);
@@ -84,6 +87,11 @@ impl Sources for MirrorViews {
     fn list(&self, mirror: &str) -> Option<BoxFuture<'static, Listing>> {
         let lister = self.of(mirror)?.lister;
         Some(async move { lister.list().await }.boxed())
+    }
+
+    fn epochs(&self, mirror: &str) -> Option<BoxFuture<'static, EpochForecast>> {
+        let context = self.of(mirror)?.lister.context;
+        Some(async move { epochs::forecast(&context).await }.boxed())
     }
 
     fn removals(&self, query: RemovalQuery) -> Option<BoxFuture<'static, MirrorRemovals>> {
@@ -420,7 +428,7 @@ fn delay_stops(mirror: &mut MirrorStatus, rounds: &LastRounds) {
         if rounds.delays(topic, partition, *state) {
             (*state, *reason) = (
                 PartitionState::Stopping,
-                Some(LastRounds::REASON.to_owned()),
+                Some(rounds.reason(topic).to_owned()),
             );
         }
     }

@@ -7,30 +7,45 @@ use super::handle::{Handle, Unavailable};
 use super::model::ReadModel;
 use crate::domain::state_topic::group_records::{Ends, GroupKey, GroupRecords, GroupValue};
 use crate::domain::state_topic::state::PartitionState;
+use crate::domain::state_topic::values::Raise;
 use crate::domain::types::TopicId;
 
 /// The stopped topics of a mirror whose groups wait for their last offsets, each with the partitions that are not recorded as STOPPED.
 #[derive(Debug)]
-pub(crate) struct LastRounds(BTreeMap<Arc<str>, BTreeSet<i32>>);
+pub(crate) struct LastRounds {
+    open: BTreeMap<Arc<str>, BTreeSet<i32>>,
+    /// The topics whose leader epochs rise first.
+    raising: BTreeSet<Arc<str>>,
+}
 
 impl LastRounds {
     /// The reason of a partition that [waits](Self::delays).
-    pub(crate) const REASON: &str = "waits for the last copy of group offsets";
+    pub(crate) fn reason(&self, topic: &str) -> &'static str {
+        match self.raising.contains(topic) {
+            true => "waits for the elections that raise the leader epochs",
+            false => "waits for the last copy of group offsets",
+        }
+    }
 
     /// True if a partition in this state is shown as STOPPING. Consumers start when a whole topic is STOPPED, so a topic never looks
     /// like that before their offsets are there.
     pub(crate) fn delays(&self, topic: &str, partition: i32, state: PartitionState) -> bool {
         let is_last = |open: &BTreeSet<i32>| open.is_empty() || open.contains(&partition);
-        state == PartitionState::Stopped && self.0.get(topic).is_some_and(is_last)
+        state == PartitionState::Stopped && self.open.get(topic).is_some_and(is_last)
     }
 }
 
 impl ReadModel {
     pub(crate) fn last_rounds(&self, mirror: &Arc<str>) -> LastRounds {
-        let topics = self.topics(mirror).into_iter();
+        let topics = self.topics(mirror);
+        let raising = topics
+            .iter()
+            .filter(|(_, topic)| topic.leader_epochs.raise == Raise::Due);
+        let raising = raising.map(|(name, _)| Arc::clone(name)).collect();
         // A stop that still adds partitions has its last round ahead.
-        let waiting = topics.filter(|(_, topic)| {
-            topic.stop_adds.is_some() || (topic.is_to_be_given_back() && !topic.last_round_made)
+        let waiting = topics.into_iter().filter(|(_, topic)| {
+            let waits = !topic.last_round_made || topic.leader_epochs.are_awaited();
+            topic.stop_adds.is_some() || (topic.is_to_be_given_back() && waits)
         });
         let mut waiting: BTreeMap<_, _> =
             waiting.map(|(name, _)| (name, BTreeSet::new())).collect();
@@ -42,7 +57,10 @@ impl ReadModel {
                 }
             }
         }
-        LastRounds(waiting)
+        LastRounds {
+            open: waiting,
+            raising,
+        }
     }
 
     /// True if a mirror has copied into the topic with this id. Groups have moved to this cluster then, or can have.
@@ -106,7 +124,10 @@ mod tests {
             (&[1], [false, true]),
             (&[2], [false, false]),
         ] {
-            let rounds = LastRounds([("t".into(), open.iter().copied().collect())].into());
+            let rounds = LastRounds {
+                open: [("t".into(), open.iter().copied().collect())].into(),
+                raising: BTreeSet::new(),
+            };
             let delays = |partition| rounds.delays("t", partition, PartitionState::Stopped);
             assert_eq!([0, 1].map(delays), delayed, "{open:?}");
             assert!(!rounds.delays("t", 1, PartitionState::Failed));

@@ -25,6 +25,7 @@
 
 mod actor;
 mod earlier;
+mod epochs;
 mod groups;
 mod handle;
 #[cfg(test)]

@@ -14,6 +14,7 @@ pub mod contact;
 pub mod cursor;
 pub mod dial;
 mod driver;
+pub(crate) mod epoch_ends;
 pub mod errors;
 pub mod fetch_session;
 pub mod fetcher;

@@ -196,7 +196,10 @@ fn recorded(
     let mut shown = topic.map_or(value.state, |topic| topic.shown(value.state));
     let mut waits = (shown != value.state).then(|| Arc::from(LIFTING));
     if rounds.delays(&key.partition.topic, key.partition.partition, shown) {
-        (shown, waits) = (PartitionState::Stopping, Some(LastRounds::REASON.into()));
+        (shown, waits) = (
+            PartitionState::Stopping,
+            Some(rounds.reason(&key.partition.topic).into()),
+        );
     }
     DescribedMirrorPartition {
         partition_index: key.partition.partition,

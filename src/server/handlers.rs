@@ -209,6 +209,14 @@ impl Service for MirrorService {
             }
             false => Vec::new(),
         };
+        let mut epoch_forecasts = Vec::new();
+        if let Some(sources) = self.sources.as_ref().filter(|_| request.epoch_forecast) {
+            for mirror in &mirrors {
+                if let Some(forecast) = sources.epochs(&mirror.mirror_name) {
+                    epoch_forecasts.push(forecast.await);
+                }
+            }
+        }
         // One preview at a time, because a preview reads both logs.
         let mut removals = Vec::new();
         for query in request.removal_queries {
@@ -219,6 +227,7 @@ impl Service for MirrorService {
         DescribeClusterMirrorsResponse {
             mirrors,
             forecasts,
+            epoch_forecasts,
             removals,
             lookup_results: lookups,
             members: (self.members)(),

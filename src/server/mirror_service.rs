@@ -11,7 +11,7 @@ use crate::config::NameFilter;
 use crate::coordinator::Handle;
 use crate::domain::failover::additions::Listing;
 use crate::domain::status::Status;
-use crate::wire::mirror_rpc::{MirrorMember, MirrorRemovals, RemovalQuery};
+use crate::wire::mirror_rpc::{EpochForecast, MirrorMember, MirrorRemovals, RemovalQuery};
 
 /// The sources of this process's mirrors.
 pub(crate) trait Sources: Send + Sync {
@@ -20,6 +20,9 @@ pub(crate) trait Sources: Send + Sync {
 
     /// Copies the configs of these topics a last time, within seconds.
     fn copy_configs(&self, mirror: &str, topics: BTreeSet<Arc<str>>) -> BoxFuture<'static, ()>;
+
+    /// Forecasts a stop that raises the leader epochs; `None` if this process does not have the mirror.
+    fn epochs(&self, mirror: &str) -> Option<BoxFuture<'static, EpochForecast>>;
 
     /// Previews the records that a command would remove; `None` if this process does not have the mirror.
     fn removals(&self, query: RemovalQuery) -> Option<BoxFuture<'static, MirrorRemovals>>;

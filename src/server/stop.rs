@@ -15,8 +15,10 @@ use crate::coordinator::messages::{refused, unavailable};
 use crate::domain::failover::additions::Listing;
 use crate::domain::shard::StopOptions;
 use crate::domain::state_topic::state::{DesiredState, PartitionState};
-use crate::domain::state_topic::values::{Addition, MirrorPartition};
-use crate::wire::mirror_rpc::{ALL_TOPICS, MirrorTopicResult, StopMirrorTopicsRequest};
+use crate::domain::state_topic::values::{Addition, MirrorPartition, Raise};
+use crate::wire::mirror_rpc::{
+    ALL_TOPICS, MirrorTopicResult, RAISES_EPOCHS, StopMirrorTopicsRequest,
+};
 
 /// The stop of recorded topics waits this long for the listing. After that the stop begins, and the mirror's coordinator goes on listing.
 const LISTING_WAIT: Duration = Duration::from_millis(500);
@@ -34,7 +36,16 @@ impl MirrorService {
         let named = request.topics.iter().map(|topic| &topic.topic_name);
         let named: BTreeSet<Arc<str>> = named.cloned().collect();
         let is_meant = |name: &Arc<str>| named.contains(name) || patterns.matches(name);
-        let recorded: BTreeSet<_> = model.topics(mirror).into_keys().filter(is_meant).collect();
+        let mut before = model.topics(mirror);
+        let recorded: BTreeSet<_> = before
+            .keys()
+            .filter(|name| is_meant(name))
+            .cloned()
+            .collect();
+        // A second stop changes nothing, so it cannot add the raise.
+        before.retain(|_, topic| {
+            topic.desired == DesiredState::Stopped && topic.leader_epochs.raise == Raise::Off
+        });
 
         let listing = self.sources.as_ref().and_then(|all| all.list(mirror));
         let mut listing = listing.unwrap_or_else(|| async { Listing::Gone }.boxed());
@@ -85,10 +96,15 @@ impl MirrorService {
             let new = new.into_iter().collect();
             outcomes.extend(self.stop_topics(&request, new).await?);
         }
-        let results = outcomes.into_iter();
-        Ok(results
-            .map(|(name, outcome)| topic_result(name, outcome))
-            .collect())
+        let results = outcomes.into_iter().map(|(name, outcome)| {
+            let raises = request.raise_epochs && outcome.is_ok() && !before.contains_key(&name);
+            let mut result = topic_result(name, outcome);
+            if raises {
+                result.error_message = Some(RAISES_EPOCHS.into());
+            }
+            result
+        });
+        Ok(results.collect())
     }
 
     /// The topics whose partitions have states, unless the mirror refuses them. An existing destination topic gets its record only after

@@ -6,6 +6,7 @@ mod alter_configs;
 pub mod configs;
 pub mod context;
 mod denials;
+pub(crate) mod epochs;
 pub mod forecast;
 pub(crate) mod group_configs;
 pub mod groups;

@@ -34,7 +34,7 @@ use self::controllers::Controllers;
 pub use self::error::TakeoverError;
 use self::followers::{Logs, Port};
 use self::group::{Group, Lead, Part};
-use self::replicas::Replicas;
+pub(crate) use self::replicas::{Election, Replicas};
 use self::strays::Strays;
 use crate::config;
 use crate::domain::takeover::Tiering;
@@ -116,6 +116,7 @@ impl Takeover {
 
     fn replicas(&self) -> Replicas<'_> {
         Replicas {
+            controller: None,
             cluster: &self.cluster,
             timeout: self.timeout,
         }

@@ -11,6 +11,7 @@ use crate::domain::takeover::RealBroker;
 use crate::domain::types::{BrokerId, TopicPartition, by_topic};
 use crate::kafka::admin::Refusal;
 use crate::kafka::cluster::{Cluster, Lane, Metadata, Topics};
+use crate::kafka::connection::Connection;
 use crate::wire::api::broker_lifecycle::UnregisterBrokerRequest;
 use crate::wire::api::replicas::{
     AlterPartitionReassignmentsRequest, ElectLeadersRequest, ListPartitionReassignmentsRequest,
@@ -21,7 +22,7 @@ use crate::wire::schema::Request;
 
 /// Which replica may be elected (`ElectionType`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Election {
+pub(crate) enum Election {
     /// The first replica, if it is in sync.
     Preferred,
     /// Any live replica, if none is in sync.
@@ -30,9 +31,11 @@ pub(super) enum Election {
 
 /// The administrative calls of one cluster.
 #[derive(Debug)]
-pub(super) struct Replicas<'a> {
-    pub(super) cluster: &'a Cluster,
-    pub(super) timeout: Duration,
+pub(crate) struct Replicas<'a> {
+    pub(crate) cluster: &'a Cluster,
+    pub(crate) timeout: Duration,
+    /// The connection for all calls. Without it any broker gets them, and must forward them to a KRaft controller.
+    pub(crate) controller: Option<Connection>,
 }
 
 impl Replicas<'_> {
@@ -68,7 +71,10 @@ impl Replicas<'_> {
     }
 
     async fn call<R: Request>(&self, request: &R) -> Result<R::Response, TakeoverError> {
-        let connection = self.cluster.any(Lane::Control).await;
+        let connection = match &self.controller {
+            Some(controller) => Ok(controller.clone()),
+            None => self.cluster.any(Lane::Control).await,
+        };
         let connection = connection
             .map_err(|error| TakeoverError::retriable("cannot reach the destination", &error))?;
         let response = connection.call(request, self.timeout).await;
@@ -76,7 +82,7 @@ impl Replicas<'_> {
     }
 
     /// Gives each partition these replicas; `None` cancels a pending change. Returns the refusals.
-    pub(super) async fn assign(
+    pub(crate) async fn assign(
         &self,
         parts: Vec<(TopicPartition, Option<Vec<BrokerId>>)>,
     ) -> Result<Vec<(TopicPartition, Refusal)>, TakeoverError> {
@@ -118,7 +124,7 @@ impl Replicas<'_> {
     }
 
     /// Requests an election in each partition. The metadata shows the result.
-    pub(super) async fn elect(
+    pub(crate) async fn elect(
         &self,
         election: Election,
         parts: &[TopicPartition],
@@ -145,6 +151,14 @@ impl Replicas<'_> {
         &self,
         parts: &[TopicPartition],
     ) -> Result<Option<TopicPartition>, TakeoverError> {
+        Ok(self.all_pending(parts).await?.into_iter().next())
+    }
+
+    /// The partitions among these whose replicas are being changed.
+    pub(crate) async fn all_pending(
+        &self,
+        parts: &[TopicPartition],
+    ) -> Result<Vec<TopicPartition>, TakeoverError> {
         let partitions = parts.iter().map(|tp| (tp, tp.partition));
         let topics = by_topic(partitions, |name, partition_indexes| {
             ListPartitionReassignmentsTopics {
@@ -161,13 +175,12 @@ impl Replicas<'_> {
             response.error_code,
             response.error_message,
         )?;
-        let found = response.topics.into_iter().find_map(|topic| {
-            let partition = topic.partitions.first()?.partition_index;
-            Some(TopicPartition {
-                topic: topic.name,
-                partition,
-            })
-        });
+        let mut found = Vec::new();
+        for topic in response.topics {
+            for one in topic.partitions {
+                found.push(TopicPartition::of(&topic.name, one.partition_index));
+            }
+        }
         Ok(found)
     }
 

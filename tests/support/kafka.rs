@@ -757,9 +757,7 @@ impl KafkaCluster {
 
     /// Runs a Java tool of this Kafka version and returns what it printed; panics when it fails or takes over 120 s.
     pub async fn tool(&self, class: &str, args: &[&str]) -> String {
-        let out = self.directory.join(format!("tool-{}.log", random_uuid()));
-        let mut child =
-            process::spawn_logged("java", &self.installation.tool_args(class, args), &out);
+        let (mut child, out) = self.start_tool(class, args);
         let ended = process::wait_for_exit(&mut child).await;
         process::kill_and_reap(&mut child);
         let printed = std::fs::read_to_string(&out).unwrap();
@@ -768,6 +766,13 @@ impl KafkaCluster {
             "{class} {args:?}: {ended:?}\n{printed}"
         );
         printed
+    }
+
+    /// Starts a tool and lets it run. Returns its process and the file with its output.
+    pub fn start_tool(&self, class: &str, args: &[&str]) -> (Child, PathBuf) {
+        let out = self.directory.join(format!("tool-{}.log", random_uuid()));
+        let child = process::spawn_logged("java", &self.installation.tool_args(class, args), &out);
+        (child, out)
     }
 
     /// Makes Kafka's own scripts of this version in a directory, by name and class.

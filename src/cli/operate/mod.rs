@@ -3,6 +3,7 @@
 
 mod change;
 mod confirmation;
+mod epochs;
 mod forecast;
 mod json;
 mod list;

@@ -4,6 +4,7 @@ use std::io::{self, IsTerminal};
 use std::sync::Arc;
 
 use super::change::{TopicCommand, confirm, write};
+use super::epochs;
 use super::forecast::{self, LimitArgs, halted};
 use super::server::OperateError;
 use crate::domain::failover::forecast::Count;
@@ -41,7 +42,11 @@ impl TopicCommand<'_> {
         if outcome.is_empty() {
             return self.nothing_to_do(&resolved);
         }
-        self.print(&outcome)
+        let all_accepted = self.print(&outcome)?;
+        match epochs::unconfirmed(&outcome.topics).filter(|_| self.raise_epochs) {
+            Some(message) => write(host::stderr(), &message).map(|()| false),
+            None => Ok(all_accepted),
+        }
     }
 
     /// The `known` topics with the newest topics of the source, and a summary of their loss.
@@ -62,6 +67,10 @@ impl TopicCommand<'_> {
 
     /// Prints what a failover would lose if the source died now. Fails if the loss exceeds `limits`.
     pub(super) async fn check_forecast(&self, limits: &LimitArgs) -> Result<(), OperateError> {
+        if self.raise_epochs {
+            let text = Box::pin(epochs::forecast(self.server, self.mirror, &self.selection)).await;
+            write(host::stdout(), &text)?;
+        }
         match forecast::fetch(self.server, self.mirror, &self.selection).await {
             Ok(forecast) => {
                 let losses = forecast.losses(&self.selection);

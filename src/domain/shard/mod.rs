@@ -3,6 +3,7 @@
 
 mod acls;
 mod draft;
+mod epochs;
 mod groups;
 mod mirrors;
 mod partitions;
@@ -16,6 +17,7 @@ mod write_fence;
 
 use self::topics::topic_key;
 pub use draft::Draft;
+pub(crate) use epochs::EpochChange;
 pub use partitions::{PartitionWrite, last_mirror};
 pub use refusal::Refusal;
 pub(crate) use stops::StopOptions;

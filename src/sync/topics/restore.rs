@@ -10,6 +10,7 @@ use super::context::Context;
 use super::describe::{POLLS, at_destination, destination_configs};
 use super::hand_over;
 use super::step_error::{StepError, refused};
+use crate::domain::shard::EpochChange;
 use crate::domain::state_topic::values::TopicValue;
 use crate::domain::topics::configs::{in_words, still_to_be_restored};
 use crate::domain::topics::desired::Wanted;
@@ -28,6 +29,14 @@ pub(super) async fn restore(context: &Context, topic: &Arc<str>) -> Result<(), S
     let Some(mut value) = found.filter(TopicValue::is_to_be_given_back) else {
         return Ok(());
     };
+    if value.leader_epochs.are_awaited() {
+        // `sync::epochs` raises them, and its record brings the topic here again.
+        let copied = vec![(Arc::clone(topic), EpochChange::Copied)];
+        return Ok(context
+            .states
+            .change_epochs(&context.mirror, copied)
+            .await?);
+    }
     if !is_still_there(context, topic, value.destination_topic_id).await? {
         info!(mirror = %context.mirror, %topic, "the destination topic was deleted: truemirror does not restore its configs");
         value.restored_configs.clear();

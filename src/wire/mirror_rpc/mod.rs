@@ -5,6 +5,7 @@
 //! not know them skips them.
 
 mod changes;
+mod epochs;
 mod removals;
 mod states;
 mod views;
@@ -12,6 +13,7 @@ mod views;
 use std::sync::Arc;
 
 pub use self::changes::*;
+pub use self::epochs::*;
 pub use self::removals::*;
 pub use self::states::*;
 pub use self::views::*;

@@ -3,6 +3,7 @@
 
 use std::sync::Arc;
 
+use super::epochs::EpochForecast;
 use super::removals::{MirrorRemovals, RemovalQuery};
 use crate::domain::types::{BrokerId, ProducerId, TopicId};
 use crate::wire::error_code::ErrorCode;
@@ -79,6 +80,8 @@ wire_struct! {
         1000 => forecast: bool [0..],
         /// Ours: asks which records a command would remove at the destination. The answering process compares both clusters.
         1010 => removal_queries: Vec<RemovalQuery> [0..],
+        /// Ours: also forecast a stop that raises the leader epochs.
+        1060 => epoch_forecast: bool [0..],
     }
 }
 
@@ -118,6 +121,8 @@ wire_struct! {
         1003 => group_id: Option<Arc<str>> [0..],
         /// Ours: the responses to `removal_queries`, for the mirrors that the answering process has.
         1010 => removals: Vec<MirrorRemovals> [0..],
+        /// Ours: the forecasts of stops that raise the leader epochs.
+        1060 => epoch_forecasts: Vec<EpochForecast> [0..],
     }
 }
 

@@ -682,6 +682,29 @@ async fn patterns_and_all_mean_the_topics_with_something_to_do() {
 }
 
 #[tokio::test]
+async fn a_stop_fails_if_the_server_does_not_confirm_that_it_raises_the_epochs() {
+    let mut listeners = Listeners::default();
+    let (server, service) = listeners.start().await;
+    let outcome = run(
+        server,
+        "stop --mirror east --topics orders --yes --raise-epochs",
+    )
+    .await;
+    assert_eq!(outcome.code, 1, "{outcome:?}");
+    assert!(
+        outcome.stdout.starts_with("orders: stopping\n"),
+        "{outcome:?}"
+    );
+    assert!(
+        outcome
+            .stderr
+            .starts_with("--raise-epochs has no effect on orders: "),
+        "{outcome:?}"
+    );
+    assert!(service.asked()[0].contains("raise_epochs: true"));
+}
+
+#[tokio::test]
 async fn start_passes_names_and_patterns_on() {
     let mut listeners = Listeners::default();
     let (server, service) = listeners.start().await;

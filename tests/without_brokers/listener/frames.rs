@@ -592,6 +592,7 @@ fn describe_cluster_mirrors() {
             }],
             forecast: true,
             removal_queries: Vec::new(),
+            epoch_forecast: false,
         },
     );
     response::<DescribeClusterMirrorsRequest>(

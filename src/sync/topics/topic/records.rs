@@ -4,7 +4,7 @@
 use super::Topic;
 use crate::domain::failback::recreate::{OnDivergence, Repair, divergence};
 use crate::domain::state_topic::state::{DesiredState, PartitionState};
-use crate::domain::state_topic::values::{PartitionValue, TopicValue};
+use crate::domain::state_topic::values::{PartitionValue, Raise, TopicValue};
 use crate::domain::topics::desired::TopicGate;
 use crate::sync::topics::context::Context;
 use crate::sync::topics::events::{Effect, Effects, Work};
@@ -155,6 +155,7 @@ impl Topic {
     ) {
         if !record.is_to_be_given_back()
             || self.busy
+            || record.leader_epochs.raise == Raise::Due
             || self.restored_by == Some(record.state_epoch)
         {
             return;

@@ -2,6 +2,7 @@
 //! modules do the same with `switch` and a pair.
 
 mod applications;
+mod epochs;
 mod kills;
 pub(crate) mod pair;
 mod switches;

@@ -1,0 +1,134 @@
+//! `--raise-epochs`: prints the forecast, and checks that the server has taken the flag. Must not change anything.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use super::server::{Server, ServerArgs};
+use crate::cli::output::{abridged, counted};
+use crate::cli::selection::Selection;
+use crate::domain::failover::epochs::time;
+use crate::wire::mirror_rpc::{
+    DescribeClusterMirrorsRequest, EpochForecastPartition, MirrorTopicResult, RAISES_EPOCHS,
+};
+
+/// Names in one line.
+const NAMED: usize = 20;
+
+/// The forecast for the selected topics of a mirror, as lines with final line feeds.
+pub(super) async fn forecast(args: &ServerArgs, mirror: &str, selection: &Selection) -> String {
+    let request = DescribeClusterMirrorsRequest {
+        mirror_names: vec![Arc::from(mirror)],
+        epoch_forecast: true,
+        ..DescribeClusterMirrorsRequest::default()
+    };
+    let call = async { Server::connect(args).await?.describe(&request).await };
+    let reason = match call
+        .await
+        .map(|mut response| response.epoch_forecasts.pop())
+    {
+        Ok(Some(mut forecast)) => match forecast.error_message {
+            Some(reason) => reason.to_string(),
+            None => {
+                let partitions = &mut forecast.partitions;
+                partitions.retain(|one| selection.means(&one.topic_name));
+                return text(partitions);
+            }
+        },
+        Ok(None) => {
+            "the process at --server has an older version, or no such mirror in its configuration"
+                .to_owned()
+        }
+        Err(error) => error.to_string(),
+    };
+    format!("leader epochs: no forecast: {reason}\n")
+}
+
+fn text(partitions: &[EpochForecastPartition]) -> String {
+    let steps = partitions.iter().map(|one| one.steps);
+    let rising = steps.clone().filter(|steps| *steps > 0).count();
+    let mut lines = vec![format!(
+        "leader epochs: would rise in {rising} of {}, which adds about {:.0} s (estimate)",
+        counted(partitions.len(), "partition"),
+        time(steps).as_secs_f64()
+    )];
+    let mut inexact: BTreeMap<(&str, String), Vec<&EpochForecastPartition>> = BTreeMap::new();
+    for one in partitions {
+        let reason = match (&one.obstacle, one.repeated_offsets) {
+            (Some(obstacle), _) => format!("running consumers may skip or repeat records, because the epoch cannot rise: {obstacle}"),
+            (None, 0) => continue,
+            (None, 1..) => "running consumers would repeat records, because copied records have a higher epoch than at the source".to_owned(),
+            (None, _) => "running consumers may repeat records: the leader did not show the epochs of the copy".to_owned(),
+        };
+        inexact
+            .entry((&*one.topic_name, reason))
+            .or_default()
+            .push(one);
+    }
+    if inexact.is_empty() {
+        lines.push(
+            "running consumers at the end of the copy or ahead of it would go on exactly"
+                .to_owned(),
+        );
+    }
+    for ((topic, reason), all) in inexact {
+        let name = |one: &&EpochForecastPartition| match (&one.obstacle, one.repeated_offsets) {
+            (None, offsets @ 1..) => format!("{} ({offsets} offsets)", one.partition_index),
+            _ => one.partition_index.to_string(),
+        };
+        let names: Vec<String> = all.iter().map(name).collect();
+        let plural = if names.len() == 1 { "" } else { "s" };
+        lines.push(format!(
+            "{topic}, partition{plural} {}: {reason}",
+            abridged(&names, NAMED)
+        ));
+    }
+    lines.join("\n") + "\n"
+}
+
+/// The message about accepted topics whose stop does not raise the epochs, if there are any.
+pub(super) fn unconfirmed(topics: &[MirrorTopicResult]) -> Option<String> {
+    let is_unconfirmed = |topic: &&MirrorTopicResult| {
+        topic.error_code.is_none() && topic.error_message.as_deref() != Some(RAISES_EPOCHS)
+    };
+    let topics = topics.iter().filter(is_unconfirmed);
+    let names: Vec<&str> = topics.map(|topic| &*topic.name).collect();
+    (!names.is_empty()).then(|| {
+        format!(
+            "--raise-epochs has no effect on {}: an earlier stop had no such flag, or a process has an older version. Restart the \
+             consumers after the stop\n",
+            abridged(&names, NAMED)
+        )
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_forecast_names_the_partitions_that_are_not_exact() {
+        let partition = |partition_index, steps, obstacle: Option<&str>, repeated_offsets| {
+            EpochForecastPartition {
+                topic_name: "orders".into(),
+                partition_index,
+                steps,
+                obstacle: obstacle.map(Arc::from),
+                repeated_offsets,
+            }
+        };
+        let partitions = [
+            partition(0, 3, None, 0),
+            partition(1, 0, Some("no follower is in sync"), 0),
+            partition(2, 0, Some("no follower is in sync"), 7),
+            partition(3, 0, None, 50),
+        ];
+        assert_eq!(
+            text(&partitions),
+            "leader epochs: would rise in 1 of 4 partitions, which adds about 1 s (estimate)\n\
+             orders, partitions 1, 2: running consumers may skip or repeat records, because the epoch cannot rise: no follower is in sync\n\
+             orders, partition 3 (50 offsets): running consumers would repeat records, because copied records have a higher epoch than at \
+             the source\n"
+        );
+        assert!(text(&partitions[..1]).ends_with("would go on exactly\n"));
+    }
+}

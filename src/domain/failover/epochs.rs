@@ -1,0 +1,261 @@
+//! Raises the leader epoch of a copy above that of its source: the epoch that is needed, and the next election. Must not send requests.
+//!
+//! A consumer that meets a new leader sends the epoch of its last record, and goes back to the offset at which the next higher epoch
+//! begins (KIP-320). If the leader has no higher epoch, the consumer stays ahead of the copy and skips new records, or resets its offset.
+//! An epoch above the source's that begins at the end of the copy sends it there. It goes back further if the copy has a record with a
+//! higher epoch than the consumer's: then it repeats records, but skips none.
+//!
+//! A KRaft controller raises an epoch only for a new leader or a removed replica, and elects only the first replica on request. So
+//! another replica comes first, is elected, and gives the partition back.
+
+use std::time::Duration;
+
+use crate::domain::state_topic::leader_epochs::Origin;
+use crate::domain::types::{BrokerId, LeaderEpoch};
+
+/// Elections that a silent source may have had after its last response. Each dying broker causes one.
+const UNSEEN: i32 = 4;
+
+/// No epoch rises by more. Each step is a record in the metadata log of the destination.
+const MOST_STEPS: i32 = 10_000;
+
+/// The steps of all partitions in one round of elections.
+const STEPS_OF_A_ROUND: usize = 100_000;
+
+/// The steps of one partition in one round.
+const STEPS_OF_AN_ELECTION: usize = 1_000;
+
+/// No election raises an epoch after this time.
+pub(crate) const RAISING_LIMIT: Duration = Duration::from_secs(15);
+
+/// A partition of the destination, as the metadata shows it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Leadership {
+    pub(crate) leader: Option<BrokerId>,
+    pub(crate) epoch: LeaderEpoch,
+    pub(crate) replicas: Vec<BrokerId>,
+    pub(crate) isr: Vec<BrokerId>,
+}
+
+/// Why the epoch of a partition cannot rise.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum Obstacle {
+    #[error("the partition has one replica, and an election needs two")]
+    OneReplica,
+    #[error("the partition has no leader")]
+    NoLeader,
+    #[error("no follower is in sync")]
+    NoFollower,
+    #[error("a reassignment is in progress")]
+    Reassigning,
+    #[error("the source's epoch is at least {MOST_STEPS} higher")]
+    TooFar,
+}
+
+/// An election of the first replica in `order`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Election {
+    pub(crate) order: Vec<BrokerId>,
+    /// The epoch should rise by so much.
+    pub(crate) steps: i32,
+}
+
+/// The epoch that the copy needs. `is_current` says that the source has just shown its epoch.
+pub(crate) fn needed(source: LeaderEpoch, is_current: bool) -> LeaderEpoch {
+    let unseen = if is_current { 0 } else { UNSEEN };
+    LeaderEpoch(source.0.max(0).saturating_add(unseen).saturating_add(1))
+}
+
+impl Leadership {
+    /// The distance to the `needed` epoch; 0 if the partition has it.
+    pub(crate) fn steps_to(&self, needed: LeaderEpoch) -> i32 {
+        needed.0.saturating_sub(self.epoch.0).max(0)
+    }
+
+    /// Why elections cannot bring the partition to the `needed` epoch.
+    pub(crate) fn obstacle(&self, needed: LeaderEpoch) -> Option<Obstacle> {
+        match self.steps_to(needed) {
+            0 => None,
+            _ if self.replicas.len() < 2 => Some(Obstacle::OneReplica),
+            _ if self.leader.is_none() => Some(Obstacle::NoLeader),
+            _ if self.isr.len() < 2 => Some(Obstacle::NoFollower),
+            steps => (steps > MOST_STEPS).then_some(Obstacle::TooFar),
+        }
+    }
+
+    /// False if somebody has moved the partition to other brokers. Its order is theirs then.
+    pub(crate) fn has_brokers_of(&self, origin: &Origin) -> bool {
+        self.replicas.len() == origin.replicas.len()
+            && origin.replicas.iter().all(|id| self.replicas.contains(id))
+    }
+
+    /// The next election on the way to the `needed` epoch and back to the first leader. Without `needed`, only the way back.
+    pub(crate) fn next(&self, origin: &Origin, needed: Option<LeaderEpoch>) -> Option<Election> {
+        let leader = self.leader.filter(|_| self.has_brokers_of(origin))?;
+        let needed = needed.filter(|needed| self.obstacle(*needed).is_none());
+        let steps = needed.map_or(0, |needed| self.steps_to(needed));
+        let may_lead = |id: &BrokerId| *id != leader && self.isr.contains(id);
+        let (first, steps) = if may_lead(&origin.leader) {
+            (origin.leader, steps)
+        } else {
+            let follower = origin.replicas.iter().copied().find(may_lead);
+            // The way back is the last step.
+            (follower.filter(|_| steps > 0)?, steps.saturating_sub(1))
+        };
+        let others = origin.replicas.iter().copied().filter(|id| *id != first);
+        Some(Election {
+            order: std::iter::once(first).chain(others).collect(),
+            steps: steps.max(1),
+        })
+    }
+}
+
+impl Election {
+    /// How often a request names the partition, in a round of so many `elections`. A KRaft controller decides all entries of a request
+    /// from the state before it, so each entry raises the epoch. A controller that counts them once needs more rounds.
+    pub(crate) fn entries(&self, elections: usize) -> usize {
+        let share = STEPS_OF_A_ROUND.checked_div(elections).unwrap_or(1);
+        let steps = usize::try_from(self.steps).unwrap_or(1);
+        steps.min(share).clamp(1, STEPS_OF_AN_ELECTION)
+    }
+}
+
+/// The epochs of a source topic for its record. `seen` has an entry for each partition, negative if the source did not show it.
+pub(crate) fn to_record(
+    recorded: &[LeaderEpoch],
+    seen: impl Iterator<Item = LeaderEpoch>,
+) -> Vec<LeaderEpoch> {
+    let known = |(index, seen): (usize, LeaderEpoch)| match seen.0 {
+        0.. => seen,
+        _ => recorded.get(index).copied().unwrap_or(LeaderEpoch(0)),
+    };
+    let mut epochs: Vec<_> = seen.enumerate().map(known).collect();
+    // A topic that has had no election needs no write.
+    while epochs.last() == Some(&LeaderEpoch(0)) {
+        epochs.pop();
+    }
+    epochs
+}
+
+/// The epoch that a consumer at the end of the copy sends. `before` is the source's last epoch before its `current` one, with its end.
+pub(crate) fn of_consumer(
+    current: LeaderEpoch,
+    before: Option<(LeaderEpoch, i64)>,
+    copy_end: i64,
+) -> LeaderEpoch {
+    let before = before.filter(|(_, end)| *end >= copy_end);
+    before.map_or(current, |(epoch, _)| epoch)
+}
+
+/// A rough estimate of the time in which the epochs of partitions rise by these steps.
+pub(crate) fn time(steps: impl Iterator<Item = i32>) -> Duration {
+    let each = steps.filter(|steps| *steps > 0).map(|steps| {
+        Duration::from_micros(50).saturating_mul(steps.unsigned_abs().saturating_add(40))
+    });
+    let all: Duration = each.sum();
+    let fixed = Duration::from_secs(u64::from(!all.is_zero()));
+    all.saturating_add(fixed).min(RAISING_LIMIT)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn ids(ids: &[i32]) -> Vec<BrokerId> {
+        ids.iter().copied().map(BrokerId).collect()
+    }
+
+    fn shown(leader: i32, epoch: i32, replicas: &[i32], isr: &[i32]) -> Leadership {
+        Leadership {
+            leader: (leader >= 0).then_some(BrokerId(leader)),
+            epoch: LeaderEpoch(epoch),
+            replicas: ids(replicas),
+            isr: ids(isr),
+        }
+    }
+
+    fn origin(leader: i32) -> Origin {
+        Origin {
+            partition: 0,
+            leader: BrokerId(leader),
+            replicas: ids(&[1, 2, 3]),
+        }
+    }
+
+    #[test]
+    fn elections_reach_the_epoch_and_end_at_the_first_leader() {
+        for counts_entries in [true, false] {
+            for (leader, epoch, wanted) in [(1, 0, 1), (1, 0, 8), (3, 2, 7), (2, 0, 2_500)] {
+                let mut now = shown(leader, epoch, &[1, 2, 3], &[1, 2, 3]);
+                let mut rounds = 0;
+                while let Some(next) = now.next(&origin(leader), Some(LeaderEpoch(wanted))) {
+                    let entries = if counts_entries { next.entries(1) } else { 1 };
+                    assert_ne!(now.leader, Some(next.order[0]));
+                    now.epoch.0 += i32::try_from(entries).unwrap();
+                    (now.leader, now.replicas) = (Some(next.order[0]), next.order);
+                    rounds += 1;
+                }
+                assert_eq!(now.leader, Some(BrokerId(leader)));
+                assert!((wanted..=wanted + 1).contains(&now.epoch.0), "{now:?}");
+                assert!(!counts_entries || rounds <= 4, "{rounds}");
+            }
+        }
+    }
+
+    #[test]
+    fn only_a_replica_in_sync_is_elected_and_a_moved_partition_is_left_alone() {
+        let all = [1, 2, 3];
+        for (now, wanted, expected) in [
+            (shown(1, 5, &all, &all), Some(5), None),
+            (shown(1, 0, &all, &all), None, None),
+            (shown(1, 0, &all, &[1, 3]), Some(5), Some(([3, 1, 2], 4))),
+            (shown(1, 0, &all, &[1]), Some(5), None),
+            (shown(-1, 0, &all, &[1]), Some(5), None),
+            (shown(2, 4, &[2, 1, 3], &all), None, Some((all, 1))),
+            (shown(2, 4, &[2, 1, 3], &[2, 3]), None, None),
+            (shown(2, 4, &[2, 1, 4], &[1, 2, 4]), Some(9), None),
+        ] {
+            let expected = expected.map(|(order, steps)| Election {
+                order: ids(&order),
+                steps,
+            });
+            let next = now.next(&origin(1), wanted.map(LeaderEpoch));
+            assert_eq!(next, expected, "{now:?}");
+        }
+    }
+
+    #[test]
+    fn only_a_partition_below_the_needed_epoch_has_an_obstacle() {
+        for (now, source, expected) in [
+            (shown(1, 3, &[1], &[1]), 2, None),
+            (shown(1, 2, &[1], &[1]), 2, Some(Obstacle::OneReplica)),
+            (shown(-1, 0, &[1, 2], &[1]), 2, Some(Obstacle::NoLeader)),
+            (shown(1, 0, &[1, 2], &[1]), 2, Some(Obstacle::NoFollower)),
+            (shown(1, 0, &[1, 2], &[1, 2]), 9_999, None),
+            (
+                shown(1, 0, &[1, 2], &[1, 2]),
+                i32::MAX,
+                Some(Obstacle::TooFar),
+            ),
+        ] {
+            let found = now.obstacle(needed(LeaderEpoch(source), true));
+            assert_eq!(found, expected, "{now:?}");
+        }
+        assert_eq!(needed(LeaderEpoch(2), false), LeaderEpoch(7));
+    }
+
+    #[test]
+    fn the_record_keeps_epochs_that_the_source_does_not_show() {
+        let recorded = [3, 4].map(LeaderEpoch);
+        let seen = [5, -1, 0, -1].map(LeaderEpoch).into_iter();
+        assert_eq!(to_record(&recorded, seen), [5, 4].map(LeaderEpoch));
+    }
+
+    #[test]
+    fn a_consumer_has_the_current_epoch_only_if_a_copied_record_has_it() {
+        for (end_before, expected) in [(Some(99), 6), (Some(100), 2), (None, 6)] {
+            let before = end_before.map(|end| (LeaderEpoch(2), end));
+            assert_eq!(of_consumer(LeaderEpoch(6), before, 100).0, expected);
+        }
+    }
+}

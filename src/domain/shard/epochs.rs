@@ -1,0 +1,79 @@
+//! Records the leader epochs of the source, and the progress of a stop that raises those of the copy. Must not choose an election.
+
+use std::sync::Arc;
+
+use super::Draft;
+use crate::domain::state_topic::values::{Origin, Raise};
+use crate::domain::types::LeaderEpoch;
+
+/// A change of the leader epochs in the record of a topic.
+#[derive(Clone, Debug)]
+pub(crate) enum EpochChange {
+    /// The source has shown these epochs.
+    Source(Vec<LeaderEpoch>),
+    /// All partitions have their last records.
+    Copied,
+    /// truemirror is about to change the replica order of these partitions.
+    Begin(Vec<Origin>),
+    /// The elections are over, and these partitions are not set back yet. `was_due` is false if the elections only set partitions back.
+    End { left: Vec<Origin>, was_due: bool },
+}
+
+impl Draft<'_> {
+    /// Changes the leader epochs in the record of a topic. A change does not apply to a stop that a start has ended.
+    pub(crate) fn change_epochs(
+        &mut self,
+        mirror: &Arc<str>,
+        topic: &Arc<str>,
+        change: EpochChange,
+    ) {
+        self.update_topic(mirror, topic, |new| {
+            let epochs = &mut new.leader_epochs;
+            match change {
+                EpochChange::Source(source) => epochs.source = source.into(),
+                EpochChange::Copied if epochs.raise == Raise::Wanted => epochs.raise = Raise::Due,
+                EpochChange::Copied => {}
+                EpochChange::Begin(origins) => epochs.origins = origins.into(),
+                EpochChange::End { left, was_due } => {
+                    epochs.origins = left.into();
+                    if was_due && epochs.raise == Raise::Due {
+                        epochs.raise = Raise::Done;
+                    }
+                }
+            }
+        });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::domain::shard::{Shard, TopicChange};
+    use crate::domain::state_topic::values::TopicValue;
+    use crate::domain::types::BrokerId;
+
+    #[test]
+    fn a_start_ends_the_raise_and_keeps_the_replica_order_to_set_back() {
+        let (shard, m, t) = (Shard::default(), Arc::from("m"), Arc::from("t"));
+        let mut draft = Draft::new(&shard);
+        draft.begin_topic(&m, &t);
+        draft.change_topic(&m, &t, TopicChange::Stop, None).unwrap();
+        draft.update_topic(&m, &t, |new| new.leader_epochs.raise = Raise::Wanted);
+        let origin = Origin {
+            partition: 0,
+            leader: BrokerId(1),
+            replicas: vec![BrokerId(1), BrokerId(2)],
+        };
+        draft.change_epochs(&m, &t, EpochChange::Copied);
+        draft.change_epochs(&m, &t, EpochChange::Begin(vec![origin.clone()]));
+        assert_eq!(draft.topic(&m, &t).unwrap().leader_epochs.raise, Raise::Due);
+        draft
+            .change_topic(&m, &t, TopicChange::Start, None)
+            .unwrap();
+        draft.remember_topic(&m, &t, TopicValue::default());
+        draft.change_epochs(&m, &t, EpochChange::Copied);
+        let epochs = &draft.topic(&m, &t).unwrap().leader_epochs;
+        assert_eq!(epochs.raise, Raise::Off);
+        assert_eq!(*epochs.origins, [origin]);
+    }
+}
