@@ -12,11 +12,13 @@ use crate::support::daemon::{Daemon, config};
 use crate::support::kafka::{ClusterOptions, KafkaCluster};
 use crate::support::operate::{done, operate};
 use crate::support::producer::records;
-use crate::support::proxy::Proxy;
+use crate::support::proxy::{Action, Proxy, Rule};
 use crate::support::steps::{arrives, produce, wait_in};
 use crate::support::{poll_until, process};
 
 const TOPIC: &str = "orders";
+
+const ELECT_LEADERS: i16 = 43;
 
 /// Kafka's console consumer. With `--partition` it has no group.
 struct Java {
@@ -125,7 +127,9 @@ async fn running_consumers_that_are_ahead_of_the_copy_skip_and_repeat_nothing() 
     let (source, destination) = tokio::join!(
         KafkaCluster::start(options("epochs-source", 2)),
         KafkaCluster::start(
-            options("epochs-destination", 2).with("default.replication.factor", "2")
+            options("epochs-destination", 2)
+                .proxied()
+                .with("default.replication.factor", "2")
         ),
     );
     source.create_topic(TOPIC, 2, 2, &[]).await;
@@ -168,6 +172,8 @@ async fn running_consumers_that_are_ahead_of_the_copy_skip_and_repeat_nothing() 
     source.kill(2);
     destination.wait_in_sync(TOPIC).await;
     let before = placement(&destination).await;
+    let proxy = destination.proxy();
+    proxy.add(Rule::on(ELECT_LEADERS, Action::Stall).once());
     daemon.start_again();
     poll_until("the stop is accepted", async || {
         let output = operate(&mut daemon, &[&stop[..], &["--yes"]].concat()).await;
@@ -178,6 +184,13 @@ async fn running_consumers_that_are_ahead_of_the_copy_skip_and_repeat_nothing() 
             .ok_or_else(|| format!("{output:?}"))
     })
     .await;
+    // The process dies while the replicas have another order.
+    poll_until("the first election is requested", async || {
+        (proxy.applied() > 0).then_some(()).ok_or_else(String::new)
+    })
+    .await;
+    daemon.kill();
+    daemon.start_again();
     for (topic, index) in [(TOPIC, 0), (TOPIC, 1), ("single", 0)] {
         wait_in(&mut daemon, topic, index, "STOPPED").await;
     }
