@@ -7,6 +7,7 @@ use tokio::time::{Instant, sleep};
 use super::Site;
 use super::pair::{Pair, Switch};
 use crate::security::acls::{self, DENY};
+use crate::support::daemon::{SHORT_SESSION, member};
 use crate::support::groups::{commit, offset};
 use crate::support::kafka::ClusterOptions;
 use crate::support::poll_until;
@@ -211,6 +212,7 @@ async fn no_kill_during_a_switch_leaves_two_writable_sides_or_a_silent_fence() {
     // The first commit of a cluster creates its offsets topic, which takes longer than a hold.
     commit(&pair.active.kafka, GROUP, &[(TOPIC, 0, 0)], "").await;
     let files = pair.files(&[TOPIC], &keys);
+    let files = files.map(|file| member(&file, "only", SHORT_SESSION));
     pair.mirror(&files, 1).await;
     for (step, victim) in scaled(few, all.collect()) {
         let (what, begun) = (format!("kill of {victim:?} at {step:?}"), Instant::now());

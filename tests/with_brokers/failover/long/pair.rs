@@ -11,7 +11,7 @@ use tempfile::NamedTempFile;
 use super::Site;
 use crate::security::acls::{self, ALL, ALLOW, CLUSTER, GROUP, LITERAL, TOPIC, TRANSACTIONAL_ID};
 use crate::security::connections::secured;
-use crate::support::daemon::{Daemon, SHORT_SESSION, member, program};
+use crate::support::daemon::{Daemon, program};
 use crate::support::kafka::{ClusterOptions, KafkaCluster};
 use crate::support::operate::{operate, text};
 use crate::support::poll_until;
@@ -197,7 +197,7 @@ impl Pair {
                 .replace("name = \"test\"", &names)
                 .replace("[listener]\nbind = \"127.0.0.1:0\"", &listener);
             // Offsets of groups arrive only if the switch copies them.
-            member(&file, to.mirror, SHORT_SESSION) + "[mirror.groups]\ninterval = \"10m\"\n"
+            file + "[mirror.groups]\ninterval = \"10m\"\n"
         })
     }
 
