@@ -154,9 +154,9 @@ async fn prepare(pair: &mut Pair, authority: &Authority) {
         let (code, printed) = check(&file, &["--grants", "--for", "switch"]).await;
         assert_eq!(code, Some(0), "{printed}");
         // Each command starts a JVM, and both files need many of the same rights.
-        for line in printed.split_inclusive('\n') {
-            if line.starts_with("kafka-acls.sh ") && !script.contains(line) {
-                script += line;
+        for line in printed.lines().map(|line| format!("{line}\n")) {
+            if line.starts_with("kafka-acls.sh ") && !script.contains(&line) {
+                script += &line;
             }
         }
     }
