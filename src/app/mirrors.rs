@@ -15,12 +15,13 @@ use tracing::{error, info, warn};
 use super::view::MirrorView;
 use super::{AppError, cluster, secured, wall_clock_ms};
 use crate::config::{self, Changes, Config, NameFilter};
-use crate::coordinator::{Handle, MirrorWork, Upstream};
+use crate::coordinator::{Handle, MirrorWork, Pairing, Upstream};
 use crate::domain::address::Address;
 use crate::domain::append::DRAIN;
 use crate::domain::assign::STATE_TOPIC;
 use crate::domain::error_chain::chain;
 use crate::domain::status::MirrorStatus;
+use crate::domain::topics::drill::is_of_drill;
 use crate::kafka::cluster::Side;
 use crate::kafka::contact::Contact;
 use crate::kafka::dial::Secured;
@@ -326,6 +327,13 @@ impl Mirrors {
             on_divergence: mirror.policy.on_divergence,
         };
         let upstream = Upstream::default();
+        // A drill copies the table of its mirror, but runs in one direction.
+        let pair = mirror.pair.as_deref().filter(|_| !is_of_drill(&mirror.name));
+        let pairing = pair.map(|pair| {
+            let names = (mirror.name.as_str(), pair, config.state.topic.as_str());
+            Pairing::new(names, (&source, &destination), states.model(), &upstream)
+        });
+        states.set_pairing(&mirror.name, pairing);
         let write_fence = WriteFence::new(context.clone(), upstream.clone());
         let configs = ConfigSync {
             context: context.clone(),

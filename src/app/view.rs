@@ -260,6 +260,7 @@ impl View {
                         let (model, name) = (view.states.model(), &mirror.configured.name);
                         shown.elsewhere = elsewhere(model, name, &shown.partitions);
                         delay_stops(&mut shown, &model.last_rounds(name));
+                        shown.pair = view.states.pairing(name).map(|pairing| pairing.status());
                         shown.jobs = mirror.jobs.view();
                         shown.write_fence = mirror.write_fence.notice();
                         shown.group_repeats = mirror.jobs.repeats();

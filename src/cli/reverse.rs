@@ -1,12 +1,14 @@
 //! `truemirror reverse`: prints the configuration for the way back after a failover. Must not send requests: `check` does.
 
+use std::net::SocketAddr;
+
 use clap::Args;
 use toml::{Table, Value};
 
 use super::ConfigArgs;
 use super::mirrors::{NotOneMirror, only};
 use super::tables::{Marks, mirror_table, written};
-use crate::config::{Config, ConfigErrors};
+use crate::config::{Config, ConfigErrors, HTTP_BIND, LISTENER_BIND};
 
 /// Arguments of `reverse`.
 #[derive(Debug, Args)]
@@ -40,7 +42,7 @@ const FILL_IN: [(&str, &str, &str); 3] = [
     (
         "listener",
         "advertised",
-        "# advertised = \"HOST:9494\"     # FILL IN with several processes: the address of this host that the others reach",
+        "# advertised = \"HOST:PORT\"     # FILL IN with several processes: the address of this host that the others reach",
     ),
     (
         "group",
@@ -104,7 +106,9 @@ fn reversed(tables: &Table, name: &str) -> String {
         .entry("on_unselected")
         .or_insert_with(|| "keep".into());
     mirror.insert("topics".to_owned(), Value::Table(topics));
-    let back = way_back(name);
+    let named = mirror.insert("pair".to_owned(), name.into());
+    let named = named.as_ref().and_then(Value::as_str);
+    let back = named.map_or_else(|| way_back(name), str::to_owned);
     mirror.insert("name".to_owned(), back.as_str().into());
     mirror.insert("source".to_owned(), Value::Table(new_source));
     mirror.insert("policy".to_owned(), Value::Table(policy));
@@ -112,8 +116,15 @@ fn reversed(tables: &Table, name: &str) -> String {
     let mut out = format!(
         "# The way back of mirror {name}. Run truemirror with this file beside the brokers of the old source.\n\
          # Look at the lines with FILL IN and CHECK. Then run truemirror check with this file: it says what is missing.\n\
-         # After an earlier failback the topics here are stopped: truemirror start --mirror {back} --all\n"
+         # Both mirrors run all the time. When either has stopped a topic, the other continues it.\n"
     );
+    if named.is_none() {
+        out.push_str(&format!(
+            "# CHECK: the [[mirror]] table of {name} needs the line pair = \"{back}\" too. Without it only the first failback begins\n\
+             # by itself, and each later one needs: truemirror start --mirror {back} --all\n"
+        ));
+    }
+    move_ports(&mut tables);
     tables.insert("destination".to_owned(), Value::Table(destination));
     let marks = Marks {
         notes: &NOTES,
@@ -121,6 +132,25 @@ fn reversed(tables: &Table, name: &str) -> String {
     };
     out.push_str(&written(&tables, &mirror, &marks));
     out
+}
+
+/// Moves the listener and the HTTP port up, so that both directions can run on one host. Port 0 stays.
+fn move_ports(tables: &mut Table) {
+    let binds = [("listener", LISTENER_BIND), ("http", HTTP_BIND)].map(|(table, default)| {
+        let bind = tables.get(table).and_then(|table| table.get("bind")?.as_str());
+        let bind = bind.unwrap_or(default).parse::<SocketAddr>().ok();
+        bind.filter(|bind| bind.port() != 0).map(|bind| (table, bind))
+    });
+    let ports: Vec<u16> = binds.iter().flatten().map(|(_, bind)| bind.port()).collect();
+    let moved = |port: u16, step: i16| port.checked_add_signed(step).filter(|new| *new != 0 && !ports.contains(new));
+    let fits = |step: &i16| ports.iter().all(|port| moved(*port, *step).is_some());
+    let step = [2, 3, -2, -3].into_iter().find(fits).unwrap_or(0);
+    for (name, mut bind) in binds.into_iter().flatten() {
+        bind.set_port(bind.port().saturating_add_signed(step));
+        let mut table = taken(tables, name);
+        table.insert("bind".to_owned(), bind.to_string().into());
+        tables.insert(name.to_owned(), Value::Table(table));
+    }
 }
 
 /// Removes a table and returns it; empty if there is none.
@@ -196,6 +226,9 @@ on_gap = "fail"
             panic!("{text}");
         };
         assert_eq!(mirror.name, "us-to-eu");
+        assert_eq!(mirror.pair.as_deref(), Some("eu-to-us"));
+        assert!(text.contains("needs the line pair = \"us-to-eu\""), "{text}");
+        assert_eq!((config.listener.bind.port(), config.http.bind.port()), (9496, 9497));
         assert_eq!(
             mirror.topics.on_unselected,
             crate::config::OnUnselected::Keep

@@ -151,7 +151,7 @@ fn read_listener(section: &Section<'_>) -> Listener {
         users_file.is_some() || tls.as_ref().is_some_and(|tls| tls.client_ca_file.is_some());
     let may_expose = insecure || (tls.is_some() && logs_in);
     let remedy = "[listener.tls] with a client_ca_file or with [listener.sasl]";
-    let (bind, _) = read_bind(section, "127.0.0.1:9494", may_expose, remedy);
+    let (bind, _) = read_bind(section, LISTENER_BIND, may_expose, remedy);
     let advertised = read_advertised(section);
     Listener {
         bind,
@@ -168,7 +168,7 @@ fn read_http(section: &Section<'_>, listener: &Listener) -> Http {
     let token = secret(section, "token_file", "token_env");
     let may_expose = insecure || (tls.is_some() && token.is_some());
     let remedy = "[http.tls] and a token_file";
-    let (bind, at) = read_bind(section, "127.0.0.1:9495", may_expose, remedy);
+    let (bind, at) = read_bind(section, HTTP_BIND, may_expose, remedy);
     if bind.port() != 0 && bind == listener.bind {
         let message =
             format!("{bind} is also the address of listener.bind, allowed: another address");
@@ -271,16 +271,27 @@ fn check_level(level: &str) -> Result<(), String> {
         .map_err(|error| error.to_string())
 }
 
+/// The default of `listener.bind`.
+pub(crate) const LISTENER_BIND: &str = "127.0.0.1:9494";
+
+/// The default of `http.bind`.
+pub(crate) const HTTP_BIND: &str = "127.0.0.1:9495";
+
 fn read_mirror(section: &Section<'_>, destination: &Destination, earlier: &[Mirror]) -> Mirror {
     let name = section.required_text("name", "\"eu-to-us\"");
     if let Some(name) = &name {
         check_name(section, name, earlier);
     }
-    let topics = section.read("topics", read_topics);
+    let pair = read_pair(section, name.as_ref());
+    let mut topics = section.read("topics", read_topics);
+    // A stop turns the direction of a pair. A typing error in a pattern must not do that.
+    if pair.is_some() {
+        topics.on_unselected = OnUnselected::Keep;
+    }
     let mut acls = section.read("acls", read_acls);
     acls.set_mirrored(topics.filter.clone());
     Mirror {
-        pair: read_pair(section, name.as_ref()),
+        pair,
         name: name.map_or_else(String::new, |name| name.text),
         metadata_refresh_interval: section
             .duration("metadata_refresh_interval", Duration::from_secs(30)),

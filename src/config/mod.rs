@@ -36,7 +36,7 @@ pub use self::cloud::{AwsLogin, CloudProvider};
 pub use self::document::{ConfigError, ConfigErrors};
 use self::document::{Document, Section};
 pub use self::filter::{NameFilter, NamePatterns};
-pub(crate) use self::keys::is_topic_name;
+pub(crate) use self::keys::{HTTP_BIND, LISTENER_BIND, is_topic_name};
 pub(crate) use self::lists::split_list;
 pub(crate) use self::location::Location;
 pub(crate) use self::properties::{Properties, read_limited, refuse_pipe};

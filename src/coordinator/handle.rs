@@ -11,6 +11,7 @@ use tracing::{debug, info};
 
 use super::actor::Job;
 use super::model::ReadModel;
+use super::pairing::Pairings;
 use crate::domain::access::acls::AclRule;
 use crate::domain::error_chain::chain;
 use crate::domain::shard::{Draft, Refusal, StopOptions, TopicChange};
@@ -71,6 +72,7 @@ pub struct Handle {
     pub(super) model: ReadModel,
     pub(super) membership: watch::Receiver<Arc<Membership>>,
     pub(super) peers: Arc<Peers>,
+    pub(super) pairings: Pairings,
     pub(super) incarnation: Arc<str>,
     pub(super) metrics: Metrics,
 }
@@ -509,6 +511,7 @@ impl Handle {
             model: ReadModel::default(),
             membership: watch::Sender::default().subscribe(),
             peers: Arc::default(),
+            pairings: Pairings::default(),
             incarnation: "i".into(),
             metrics,
         }

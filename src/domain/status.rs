@@ -122,6 +122,8 @@ pub struct MirrorStatus {
     pub name: String,
     /// Its source cluster.
     pub source: ClusterStatus,
+    /// The mirror's pair, if it has one.
+    pub pair: Option<PairStatus>,
     /// Errors of whole topics.
     pub topic_errors: Vec<TopicError>,
     /// The write fence of a switch at the source, in words, with the command that removes it.
@@ -137,6 +139,19 @@ pub struct MirrorStatus {
     pub stop_estimate_seconds: Option<f64>,
     /// The partitions that other processes have.
     pub elsewhere: Vec<RecordedPartition>,
+}
+
+/// The state of a mirror and its pair.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct PairStatus {
+    /// The mirror in the other direction.
+    pub name: Arc<str>,
+    /// The cluster that clients use: `source`, `destination` or `both`. Absent if it is not known.
+    pub active: Option<&'static str>,
+    /// True if both mirrors name each other, and each topic is copied by one of them.
+    pub is_well: bool,
+    /// The same in words, with the topics that wait and their remedy.
+    pub summary: String,
 }
 
 /// A sync job of a mirror.

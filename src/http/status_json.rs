@@ -60,6 +60,8 @@ struct MirrorJson<'s> {
     desired: Option<&'static str>,
     deleting: Option<bool>,
     source: ClusterJson<'s>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pair: Option<PairJson<'s>>,
     topic_errors: Vec<TopicErrorJson<'s>>,
     jobs: Vec<JobJson<'s>>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -84,6 +86,14 @@ struct LateWritesJson<'s> {
 struct LateProducerJson<'s> {
     producer_id: i64,
     transactional_id: Option<&'s str>,
+}
+
+#[derive(Serialize)]
+struct PairJson<'s> {
+    name: &'s str,
+    active: Option<&'static str>,
+    well: bool,
+    summary: &'s str,
 }
 
 #[derive(Serialize)]
@@ -227,6 +237,12 @@ fn mirror<'s>(mirror: &'s MirrorStatus, recorded: Option<&'s RecordedMirror>) ->
         desired: recorded.and_then(RecordedMirror::desired).map(name_of),
         deleting: recorded.map(|mirror| mirror.deleting),
         source: cluster(&mirror.source),
+        pair: mirror.pair.as_ref().map(|pair| PairJson {
+            name: &pair.name,
+            active: pair.active,
+            well: pair.is_well,
+            summary: &pair.summary,
+        }),
         topic_errors: mirror.topic_errors.iter().map(error).collect(),
         jobs: mirror.jobs.iter().map(job).collect(),
         write_fence: mirror.write_fence.as_deref(),

@@ -257,6 +257,9 @@ impl MirrorService {
         let patterns = matcher(&request.include_patterns)?;
         let known = self.states.model().topics(&mirror).into_keys();
         let known = known.chain(self.left_to_clients(&mirror));
+        let pairing = self.configured(&mirror).and_then(|_| self.states.pairing(&mirror));
+        let left = pairing.as_ref().map(|pairing| self.left_to_pair(pairing));
+        let known = known.chain(left.unwrap_or_default());
         let mut topics: BTreeSet<Arc<str>> = known.filter(|name| patterns.matches(name)).collect();
         topics.extend(request.topics.iter().map(|one| Arc::clone(&one.topic_name)));
         let remembered = self.states.model().mirror(&mirror);
@@ -273,7 +276,11 @@ impl MirrorService {
                 refused => results.push(topic_result(topic, refused)),
             }
         }
-        if !to_change.is_empty() {
+        if let Some(pairing) = &pairing {
+            let started = self.start_paired(pairing, to_change, seen_offset(&request), request.dry_run);
+            let started = started.await?.into_iter();
+            results.extend(started.map(|(topic, outcome)| topic_result(topic, outcome)));
+        } else if !to_change.is_empty() {
             let is_given_up = |topic: &&Arc<str>| self.is_given_up(&mirror, topic);
             let mut given_up: Vec<Arc<str>> =
                 to_change.iter().filter(is_given_up).cloned().collect();

@@ -108,6 +108,9 @@ impl MirrorService {
                 .flat_map(|mirror| &mirror.jobs)
                 .map(job)
                 .collect(),
+            pair_summary: shown
+                .and_then(|mirror| mirror.pair.as_ref())
+                .map(|pair| Arc::from(pair.summary.as_str())),
             desired_state: of_mirror(&desired),
             write_fence: write_fence(shown, &desired).map(Arc::from),
             source_bootstrap: self

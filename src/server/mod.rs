@@ -15,6 +15,7 @@ mod frames;
 mod handlers;
 mod login;
 mod mirror_service;
+mod paired_start;
 mod service;
 mod stop;
 

@@ -122,7 +122,7 @@ impl Job {
     /// True if the mirror has a topic that is not to be stopped, and the source is still the cluster that the mirror began with.
     fn is_due(&self) -> bool {
         self.context
-            .has_topic(|desired| desired != DesiredState::Stopped)
+            .has_topic(|desired| desired != DesiredState::Stopped) && self.context.copies_cluster_settings()
     }
 
     async fn copy(&mut self) -> Result<(), AclError> {
@@ -142,6 +142,13 @@ impl Job {
         // The ACLs that test for a super user are not copies: `sync::super_user` removes them.
         owned.retain(|rule| !is_probe(rule));
         let filter = &self.filter;
+        // The original of an ACL that the pair has copied goes with its copy. Otherwise the pair's next turn would grant it again.
+        if let Some(pairing) = self.context.states.pairing(&self.context.mirror) {
+            let originals = pairing.their_acls().into_iter();
+            owned.extend(originals.filter(|rule| {
+                !is_probe(rule) && filter.matches(rule) && destination.contains(rule)
+            }));
+        }
         let mut changes =
             AclChanges::between(&source, &destination, &owned, |rule| filter.matches(rule));
         if changes.create.iter().any(is_denial) {

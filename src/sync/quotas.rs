@@ -46,7 +46,7 @@ struct Job {
 impl Round for Job {
     async fn round(&mut self) -> Option<Result<(), RoundError>> {
         let is_mirrored = |desired| desired == DesiredState::Mirroring;
-        if !self.context.has_topic(is_mirrored) {
+        if !self.context.has_topic(is_mirrored) || !self.context.copies_cluster_settings() {
             return None;
         }
         match self.copy().await {

@@ -17,7 +17,7 @@ pub use super::watch_record::{LateProducerFields, SourceWatchFields, WatchedPart
 use crate::domain::access::acls::{AclRule, Operation, PatternType, Permission, ResourceType};
 use crate::domain::state_topic::state::{DesiredState, PartitionState};
 use crate::domain::state_topic::values::{
-    Addition, CoordinatorValue, CopiedAclValue, DataLoss, Divergence, LastMirrorEpochsValue,
+    Addition, Claim, CoordinatorValue, CopiedAclValue, DataLoss, Divergence, LastMirrorEpochsValue,
     MirrorPartition, MirrorValue, PartitionValue, StateKey, StateRecord, StateValue,
     StoppedTopicValue, TopicValue, WriteFences,
 };
@@ -197,6 +197,10 @@ wire_struct! {
         12 => stopped_with_all: bool [0..],
         /// The leader epochs of the source, and the progress of a stop that raises those of the copy.
         60 => leader_epochs: LeaderEpochsFields [0..],
+        /// The number of the mirror's turn in its pair.
+        40 => turn: i32 [0..],
+        /// The mirror claims the topic for the first time (1) or again (2); 0: no claim.
+        41 => claim: i8 [0..],
         /// The records in the rescue topic are not deleted or cut yet.
         4 => rescue_is_open: bool [0..],
         /// The number of partitions when the copy began; -1 if unknown.
@@ -227,6 +231,8 @@ wire_struct! {
         state_epoch: i32 [0..],
     }
     tagged {
+        /// The mirror in the other direction.
+        40 => pair: Option<Arc<str>> [0..],
         /// truemirror is deleting the mirror.
         0 => deleting: bool [0..],
         /// The running or the last switch.
@@ -421,6 +427,12 @@ fn encode_value(value: &StateValue) -> Result<Bytes, EncodeError> {
                 Some(Addition::Topic) => 2,
             },
             stopped_with_all: value.stopped_with_all,
+            turn: value.turn,
+            claim: match value.claim {
+                None => 0,
+                Some(Claim::First) => 1,
+                Some(Claim::Again) => 2,
+            },
             rescue_is_open: value.rescue_is_open,
             first_partitions: value.first_partitions.unwrap_or(-1),
             source_watch: value
@@ -434,6 +446,7 @@ fn encode_value(value: &StateValue) -> Result<Bytes, EncodeError> {
             source_cluster_id: Arc::clone(&value.source_cluster_id),
             fingerprint: value.fingerprint,
             state_epoch: value.state_epoch,
+            pair: value.pair.clone(),
             deleting: value.deleting,
             switch: SwitchFields::of(value.switch.as_deref()),
         }
@@ -604,6 +617,12 @@ fn decode_value(type_id: i16, bytes: Bytes) -> Result<StateValue, StateRecordErr
                     _ => None,
                 },
                 stopped_with_all: fields.stopped_with_all,
+                turn: fields.turn,
+                claim: match fields.claim {
+                    0 => None,
+                    1 => Some(Claim::First),
+                    _ => Some(Claim::Again),
+                },
                 rescue_is_open: fields.rescue_is_open,
                 first_partitions: Some(fields.first_partitions).filter(|count| *count >= 0),
                 source_watch: fields.source_watch.value(),
@@ -633,6 +652,7 @@ fn decode_value(type_id: i16, bytes: Bytes) -> Result<StateValue, StateRecordErr
                 source_cluster_id: fields.source_cluster_id,
                 fingerprint: fields.fingerprint,
                 state_epoch: fields.state_epoch,
+                pair: fields.pair,
                 deleting: fields.deleting,
                 switch: fields.switch.into_value().map(Arc::new),
             })
@@ -755,6 +775,8 @@ mod tests {
                         .into(),
                     },
                     rescue_topic: Some("to.diverged.20261222T101500Z".into()),
+                    turn: 7,
+                    claim: Some(Claim::Again),
                     rescue_is_open: true,
                     first_partitions: Some(3),
                     source_watch: Some(SourceWatch {
@@ -779,6 +801,7 @@ mod tests {
                     source_cluster_id: "id".into(),
                     fingerprint: -5,
                     state_epoch: 1,
+                    pair: Some("p".into()),
                     deleting: true,
                     switch: None,
                 })),

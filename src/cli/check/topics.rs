@@ -11,10 +11,11 @@ use super::permissions::{
 };
 use super::prefix;
 use super::report::{CheckReport, some};
-use crate::cli::survey::topics::{MirrorTopics, Topic, TopicPlan, count};
+use crate::cli::survey::topics::{MirrorTopics, Topic, TopicPlan, count, source_states};
 use crate::cli::survey::{Connected, Pair, SurveyError};
 use crate::config::{Mirror, NamePatterns};
 use crate::domain::error_chain::chain;
+use crate::domain::failback::turns::Link;
 use crate::domain::topics::desired::{Step, may_be_mirrored, next_step};
 use crate::kafka::cluster::{Lane, Metadata, TopicMetadata};
 use crate::kafka::tools::Tools;
@@ -34,6 +35,9 @@ pub(super) async fn check(pair: &Pair<'_>, planned: &MirrorTopics, report: &mut 
         },
     );
     replication(mirror, destination, report);
+    if mirror.pair.is_some() {
+        Box::pin(other_direction(pair, report)).await;
+    }
     if names.is_empty() {
         return;
     }
@@ -43,6 +47,19 @@ pub(super) async fn check(pair: &Pair<'_>, planned: &MirrorTopics, report: &mut 
         .iter()
         .filter(|(name, _)| matched.contains_key(*name));
     planned_topics(planned, label, report);
+}
+
+/// Checks that the mirror and its pair take turns.
+async fn other_direction(pair: &Pair<'_>, report: &mut CheckReport) {
+    let (_, Some(pairing)) = source_states(pair).await else {
+        return;
+    };
+    let (label, link) = (pair.mirror.name.as_str(), pairing.link());
+    match pairing.names.fault(link) {
+        None => report.ok("pair", label, pairing.status().summary),
+        Some((found, remedy)) if link == Link::Unreadable => report.fail("pair", label, found, remedy),
+        Some((found, remedy)) => report.warn("pair", label, found, remedy),
+    }
 }
 
 /// Reports what `run` would do with these topics.
@@ -83,7 +100,7 @@ fn planned_topics<'t>(
             }
             TopicPlan::Unknown(error) => unknown.entry(error).or_default().push(name),
             // An operator or another mirror has the topic.
-            TopicPlan::Leave(_) | TopicPlan::Taken(_) => {}
+            TopicPlan::Leave(_) | TopicPlan::StandsBy(_) | TopicPlan::Taken(_) => {}
         }
     }
     for (SurveyError { found, remedy }, topics) in unknown {

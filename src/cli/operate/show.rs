@@ -326,6 +326,9 @@ fn append_errors(out: &mut String, gathered: &Gathered) {
         if let Some(fence) = &mirror.write_fence {
             out.push_str(&format!("mirror {name}: {fence}\n"));
         }
+        if let Some(summary) = &mirror.pair_summary {
+            out.push_str(&format!("{summary}\n"));
+        }
         for job in &mirror.jobs {
             if let Some(message) = &job.error_message {
                 out.push_str(&format!("mirror {name}, {}: {message}\n", job.name));

@@ -14,7 +14,7 @@ use crate::domain::topics::desired::{
 
 /// True if any topic is not stopped.
 pub(super) fn any_is_active(topics: &MirrorTopics) -> bool {
-    let stopped = |topic: &Topic| matches!(topic.plan, TopicPlan::Leave(DesiredState::Stopped));
+    let stopped = |topic: &Topic| matches!(topic.plan, TopicPlan::Leave(DesiredState::Stopped) | TopicPlan::StandsBy(_));
     topics.values().any(|topic| !stopped(topic))
 }
 
@@ -45,6 +45,7 @@ fn topic_rows(
         TopicPlan::Taken(message) | TopicPlan::Unfit(message) => {
             single_row(Action::Refused, message)
         }
+        TopicPlan::StandsBy(reason) => single_row(Action::Leave, reason),
         TopicPlan::Uncreatable(error) => single_row(Action::Refused, error),
         TopicPlan::Unknown(error) => single_row(Action::Unknown, error),
         TopicPlan::Leave(desired) => {

@@ -10,6 +10,7 @@ use futures::stream;
 use super::{Connected, POLICY, Pair, SurveyError, state};
 use crate::coordinator::{Earlier, Upstream};
 use crate::domain::error_chain::chain;
+use crate::domain::failback::turns::{Listed, Turn};
 use crate::domain::state_topic::state::DesiredState;
 use crate::domain::topics::desired::{
     Creation, Policy, SourceConfigs, Step, Wanted, belongs_to_its_owner, creation, may_be_mirrored,
@@ -58,6 +59,8 @@ pub(in crate::cli) enum TopicPlan {
     },
     /// An operator has paused or stopped the topic: `run` leaves it alone.
     Leave(DesiredState),
+    /// It is not the turn of this mirror of a pair, for this reason.
+    StandsBy(String),
     /// `run` would refuse the topic, because another mirror or its owner has it.
     Taken(String),
     /// `run` would refuse the topic, because the destination cannot have its partitions.
@@ -113,10 +116,8 @@ pub(in crate::cli) async fn plan_topics(
         configs(pair.source, &names),
         configs(pair.destination, &copied)
     );
-    let upstream = Upstream::default();
-    if let Ok(states) = state::read(&pair.config.state, pair.source).await {
-        upstream.set(&pair.config.state.topic, &states);
-    }
+    let (upstream, pairing) = source_states(pair).await;
+    let outlasts = pairing.as_ref().is_some_and(Pairing::outlasts_failover);
     let source = source.into_iter().map(|(name, configs)| {
         let restored = upstream.restored(&name, pair.source.metadata.topic_id(&name));
         (
@@ -134,12 +135,23 @@ pub(in crate::cli) async fn plan_topics(
         let begins = taken.get(&name).filter(|_| known.is_none());
         let rival = pair.states.rival(&mirror, &name);
         let rival = rival.or_else(|| begins.cloned());
-        let known = known.unwrap_or_default();
-        let plan = if known.desired != DesiredState::Mirroring {
+        let mut known = known.unwrap_or_default();
+        let listed = Listed {
+            source: pair.source.metadata.topic_id(&name),
+            destination: here.map(|here| here.topic_id),
+        };
+        let turn = pairing.as_ref().map_or(Turn::Ours, |pairing| pairing.records(&name).turn(listed));
+        if turn == Turn::Take {
+            known.desired = DesiredState::Mirroring;
+        }
+        let standby = pairing.as_ref().filter(|_| !matches!(turn, Turn::Ours | Turn::Take));
+        let plan = if let Some(pairing) = standby {
+            Err(TopicPlan::StandsBy(pairing.names.reason(turn, &name)))
+        } else if known.desired != DesiredState::Mirroring {
             Ok(Some(TopicPlan::Leave(known.desired)))
         } else if let Some(rival) = rival {
             Err(TopicPlan::Taken(refused_for(&rival)))
-        } else if here.is_none() && pair.states.holds_back(&mirror, &name, together) {
+        } else if here.is_none() && !outlasts && pair.states.holds_back(&mirror, &name, together) {
             Ok(Some(TopicPlan::Leave(DesiredState::Stopped)))
         } else if let Some(other) = here.and_then(|here| {
             let on_divergence = pair.mirror.policy.on_divergence;
@@ -181,6 +193,24 @@ pub(in crate::cli) async fn plan_topics(
         topic.has_write_fence = earlier.has_write_fence(name);
     }
     topics
+}
+
+/// The state topic of the source, and the mirror's pair in it.
+pub(in crate::cli) async fn source_states(pair: &Pair<'_>) -> (Upstream, Option<Pairing>) {
+    let (upstream, topic) = (Upstream::default(), pair.config.state.topic.as_str());
+    if let Ok(states) = state::read(&pair.config.state, pair.source).await
+        && states.is_loaded()
+    {
+        upstream.set(topic, &states);
+    }
+    let Some(other) = pair.mirror.pair.as_deref() else {
+        return (upstream, None);
+    };
+    let names = (pair.mirror.name.as_str(), other, topic);
+    let clusters = (&pair.source.cluster, &pair.destination.cluster);
+    let pairing = Pairing::new(names, clusters, pair.states, &upstream);
+    pairing.look(&pair.source.metadata).await;
+    (upstream, Some(pairing))
 }
 
 pub(in crate::cli) fn count(topic: &TopicMetadata) -> i32 {

@@ -103,7 +103,7 @@ impl Draft<'_> {
         }
     }
 
-    fn put_mirror(&mut self, mirror: &Arc<str>, mut value: MirrorValue) {
+    pub(super) fn put_mirror(&mut self, mirror: &Arc<str>, mut value: MirrorValue) {
         value.state_epoch = value.state_epoch.saturating_add(1);
         let mirror = Arc::clone(mirror);
         self.put(StateKey::Mirror { mirror }, Some(StateValue::Mirror(value)));

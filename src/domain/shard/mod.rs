@@ -13,6 +13,7 @@ mod source_watch;
 mod stops;
 mod tests;
 mod topics;
+mod turns;
 mod write_fence;
 
 use self::topics::topic_key;

@@ -49,6 +49,10 @@ impl Draft<'_> {
         }
         self.update_topic(mirror, topic, |new| {
             new.desired = desired;
+            // A start is a new turn, which only a mirror with a pair counts.
+            if change == TopicChange::Start {
+                (new.turn, new.claim) = (0, None);
+            }
             new.leader_epochs.raise = Raise::Off;
             (new.stop_adds, new.stopped_with_all) = (None, false);
         });
@@ -113,6 +117,8 @@ impl Draft<'_> {
             recreating: old.and_then(|old| old.recreating),
             stop_adds: old.and_then(|old| old.stop_adds),
             stopped_with_all: old.is_some_and(|old| old.stopped_with_all),
+            turn: old.map_or(0, |old| old.turn),
+            claim: old.and_then(|old| old.claim),
             write_denied: old.is_some_and(|old| old.write_denied),
             write_fences: old.map(|old| old.write_fences.clone()).unwrap_or_default(),
             rescue_topic: old.and_then(|old| old.rescue_topic.clone()),

@@ -297,6 +297,10 @@ pub struct TopicValue {
     pub rescue_topic: Option<Arc<str>>,
     /// The records in `rescue_topic` are not deleted or cut yet. A repair that was interrupted continues with the same rescue topic.
     pub rescue_is_open: bool,
+    /// Counts the turns of both mirrors of a pair; 0 for a turn that began without the pair.
+    pub turn: i32,
+    /// The mirror is about to take its turn, unless its pair has the topic.
+    pub claim: Option<Claim>,
     /// The number of partitions when the mirror began to copy into this destination topic.
     pub first_partitions: Option<i32>,
     /// The watch for producers that still write to the source. Only a stopped topic has one.
@@ -318,6 +322,15 @@ pub struct WriteFences {
     pub taken: Option<i64>,
     /// The principals that the mirror's ACLs deny at the destination in place of that fence. Has `User:*` until the fence itself is gone.
     pub denied: Vec<Arc<str>>,
+}
+
+/// The claim of a mirror to a topic, which stays stopped meanwhile.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Claim {
+    /// Only the claim has recorded the topic.
+    First,
+    /// The mirror has had the topic before.
+    Again,
 }
 
 /// Partitions or a topic that the source added shortly before a stop.
@@ -414,6 +427,8 @@ pub struct MirrorValue {
     pub fingerprint: i64,
     /// Counts the records of this key.
     pub state_epoch: i32,
+    /// The mirror in the other direction, by the coordinator's configuration.
+    pub pair: Option<Arc<str>>,
     /// True while truemirror deletes the mirror.
     pub deleting: bool,
     /// The running or the last switch.

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::step_error::StepError;
-use crate::coordinator::{Handle, Upstream};
+use crate::coordinator::{Handle, Pairing, Upstream};
 use crate::domain::state_topic::state::{DesiredState, PartitionState};
 use crate::domain::state_topic::values::{MirrorPartition, PartitionValue, TopicValue};
 use crate::kafka::cluster::Cluster;
@@ -29,12 +29,18 @@ pub(super) struct Context {
     pub(super) read_only: Arc<ReadOnly>,
     pub(super) takeover: Option<Takeover>,
     pub(super) upstream: Upstream,
+    pub(super) pairing: Option<Arc<Pairing>>,
 }
 
 impl Context {
     /// True if this process coordinates the mirror: the coordinator creates, widens and holds topics.
     pub(super) fn coordinates(&self) -> bool {
         self.states.coordinates(&self.mirror)
+    }
+
+    /// The name of the mirror in the other direction.
+    pub(super) fn pair(&self) -> Option<&Arc<str>> {
+        self.pairing.as_ref().map(|pairing| &pairing.names.pair)
     }
 
     /// True for a topic config that is not copied.
@@ -91,7 +97,10 @@ impl Context {
         value: TopicValue,
     ) -> Result<(), StepError> {
         let (mirror, topic) = (Arc::clone(&self.mirror), Arc::clone(topic));
-        Ok(self.states.remember_topic(mirror, topic, value).await?)
+        match self.states.remember_within_turn(mirror, topic, value).await? {
+            true => Ok(()),
+            false => Err(StepError::Unreached("the topic is stopped".into())),
+        }
     }
 
     pub(super) async fn remove_record(&self, topic: &Arc<str>) -> Result<(), StepError> {

@@ -1,11 +1,13 @@
 //! The events that the reconciler handles, and the effects that its parts return. Must not hold state.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use futures::future::BoxFuture;
 use tokio::sync::watch;
 
 use super::step_error::StepError;
+use crate::coordinator::TurnError;
 use crate::domain::topics::desired::{Hold, Step};
 use crate::domain::types::TopicId;
 use crate::kafka::cluster::{ClusterError, Metadata};
@@ -21,6 +23,8 @@ pub(super) enum Event {
     Written(bool),
     /// The write that ends the wait of stops is over.
     AdditionsEnded,
+    /// The topics whose turn the mirror has taken.
+    TurnsTaken(Result<BTreeSet<Arc<str>>, TurnError>),
     /// The source's state topic has new records.
     SourceStatesChanged(watch::Receiver<u64>),
     /// The source's state topic is not read any more: the process ends.

@@ -24,7 +24,7 @@ pub(super) fn are_all_stopped(topics: &BTreeMap<Arc<str>, TopicValue>) -> bool {
 pub(super) struct FailedOver {
     /// The topics whose stop is complete.
     released: BTreeSet<Arc<str>>,
-    /// True if the mirror has topics, and all of them are stopped.
+    /// True if the mirror has topics, and all of them are stopped. A mirror that takes turns with its pair only stands by then.
     all_stopped: bool,
     /// The new topics that the log has named since all topics are stopped.
     logged: BTreeSet<Arc<str>>,
@@ -34,7 +34,8 @@ impl FailedOver {
     /// Finds the topics whose stop is complete. True if they have changed.
     pub(super) fn update(&mut self, context: &Context) -> bool {
         let mut topics = context.records();
-        self.all_stopped = are_all_stopped(&topics);
+        let outlasts = context.pairing.as_ref().is_some_and(|one| one.outlasts_failover());
+        self.all_stopped = !outlasts && are_all_stopped(&topics);
         if !self.all_stopped {
             self.logged.clear();
         }

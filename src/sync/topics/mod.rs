@@ -29,6 +29,7 @@ mod table;
 mod tests;
 mod topic;
 mod truncate;
+mod turns;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -55,9 +56,11 @@ use self::step_error::StepError;
 use self::steps::Steps;
 use self::table::TopicTable;
 use self::topic::{Identity, Topic};
+use self::turns::{Admission, Turns};
 use crate::config::{NameFilter, NamePatterns, OnUnselected};
 use crate::coordinator::{Deletion, Upstream};
 use crate::domain::failback::recreate::OnDivergence;
+use crate::domain::failback::turns::{Link, Listed};
 use crate::domain::state_topic::state::DesiredState;
 use crate::domain::topics::desired::{TopicGate, TopicSet, may_be_mirrored};
 use crate::domain::topics::drill::is_own_canary;
@@ -159,6 +162,7 @@ struct TopicReconciler {
     source_states: SourceStates,
     additions: Additions,
     failed_over: FailedOver,
+    turns: Turns,
     deletion: Deletion,
     schedule: Schedule,
     steps: Steps,
@@ -198,6 +202,7 @@ impl TopicReconciler {
             read_only: options.read_only,
             takeover: options.takeover,
             upstream,
+            pairing: mirror.states.pairing(&mirror.mirror),
         });
         Self {
             source_id: SourceId::new(mirror.source_cluster_id.clone(), options.fingerprint),
@@ -210,6 +215,7 @@ impl TopicReconciler {
             source_states: SourceStates::default(),
             additions: Additions::default(),
             failed_over: FailedOver::default(),
+            turns: Turns::default(),
             deletion: Deletion::default(),
             schedule: Schedule::new(),
             steps: Steps::default(),
@@ -298,6 +304,9 @@ impl TopicReconciler {
         let context = Arc::clone(&self.context);
         self.effects.push(Effect::run(async move {
             let source = timeout(limit, context.source.refresh(Topics::All)).await;
+            if let (Ok(Ok(listing)), Some(pairing)) = (&source, &context.pairing) {
+                pairing.look(listing).await;
+            }
             // The destination comes last. A source that returns after a failover responds late, and clients create topics meanwhile.
             let destination = context.destination.refresh(Topics::All).await;
             let source = match source {
@@ -334,9 +343,19 @@ impl TopicReconciler {
             Event::Written(false) => self.schedule.retry(),
             Event::Written(true) | Event::SourceStatesClosed => {}
             Event::AdditionsEnded => self.additions.written(),
+            Event::TurnsTaken(result) => match self.turns.taken(&self.context, result) {
+                true => self.schedule.round_within(Duration::ZERO),
+                false => self.schedule.retry(),
+            },
             Event::SourceStatesChanged(changes) => {
+                let link = self.context.pairing.as_ref().map(|pairing| pairing.link());
+                if link.is_some() && self.schedule.timers().1.is_none() {
+                    self.schedule.check_after(CHECK_PAUSE);
+                }
                 // A mirror in the other direction may have stopped. Its history and the end of a loop matter to topics that are not held.
-                if self.topics.iter().any(|(_, topic)| !topic.is_held()) {
+                // A mirror that stands by would list both clusters all the time; its check finds the end of the pair's turn.
+                let is_waiting = |name: &Arc<str>| link != Some(Link::Mutual) || self.context.desired(name) != DesiredState::Stopped;
+                if self.topics.iter().any(|(name, topic)| !topic.is_held() && is_waiting(name)) {
                     self.schedule.retry();
                 }
                 self.effects.push(source_states::next_change(changes));
@@ -420,6 +439,7 @@ impl TopicReconciler {
             return self.schedule.retry();
         }
         self.take_destination(Some(source), destination);
+        self.turns.round_started();
         for (name, found) in &source.topics {
             if (may_be_mirrored(name, found.is_internal) || is_own_canary(&context.mirror, name))
                 && self.selection.includes(context, name)
@@ -429,6 +449,7 @@ impl TopicReconciler {
                 self.reconcile_topic(name, found, destination.topics.get(name));
             }
         }
+        self.turns.round_ended(context, &mut self.effects);
         for (name, topic) in self.topics.iter_mut() {
             if !source.topics.contains_key(name) {
                 topic.missed(context, &mut self.effects);
@@ -469,6 +490,15 @@ impl TopicReconciler {
         if there.is_none() && self.failed_over.holds_back(context, &self.selection, name) {
             return;
         }
+        let listed = Listed {
+            source: found.topic_id,
+            destination: there.map(|there| there.topic_id),
+        };
+        match self.turns.admit(context, name, listed) {
+            Admission::Reconcile => {}
+            Admission::Wait => return effects.push(Effect::Retry),
+            Admission::Forget => return self.topics.remove_idle(name),
+        }
         let shared = there.map(|there| {
             let ids = (found.topic_id, there.topic_id);
             self.source_states.history(context, name, ids, count(found))
@@ -496,6 +526,9 @@ impl TopicReconciler {
         // Notice a deletion now: its mark disappears when the rest of the mirror is removed.
         if self.deletion.look(context.states.model(), &context.mirror) {
             return;
+        }
+        if self.turns.has_news(context) {
+            self.schedule.round_within(Duration::ZERO);
         }
         if let Some(pause) = self.additions.update(context) {
             self.schedule.round_within(pause);

@@ -68,14 +68,15 @@ impl SourceId {
             );
         }
         self.logged_settings = differs;
-        if !coordinates || (pinned == Some(&**found) && !other_settings) {
+        let pair = context.pair().cloned();
+        if !coordinates || (pinned == Some(&**found) && !other_settings && record.pair == pair) {
             return Ok(None);
         }
         let (states, mirror) = (context.states.clone(), Arc::clone(&context.mirror));
         let confirmed = self.configured.as_ref() == Some(found);
         let (id, fingerprint) = (Arc::clone(found), self.fingerprint);
         Ok(Some(Effect::run(async move {
-            let written = states.remember_mirror(mirror, id, confirmed, fingerprint);
+            let written = states.remember_with_pair(mirror, (id, confirmed), fingerprint, pair);
             Event::Written(written.await.is_ok())
         })))
     }

@@ -68,10 +68,13 @@ impl SourceStates {
     pub(super) fn reverse_mirror(&self, context: &Context, topic: &Arc<str>) -> Option<Arc<str>> {
         let (model, _) = self.0.as_ref()?;
         let ours = context.destination.cluster_id()?;
+        // The turn of the pair is no loop.
+        let is_stopped = context.record(topic).is_some_and(|one| !one.is_unfinished());
         let mirrors = model.mirrors().into_iter();
         mirrors
             .filter(|(_, mirror)| mirror.source_cluster_id == ours)
             .map(|(name, _)| name)
+            .filter(|mirror| !(is_stopped && Some(mirror) == context.pair()))
             .find(|mirror| {
                 let theirs = model.topic(mirror, topic);
                 theirs.is_some_and(|theirs| theirs.desired != DesiredState::Stopped)

@@ -8,7 +8,7 @@ use tracing::info;
 use super::context::Context;
 use super::events::{Effect, Effects};
 use super::topic::Topic;
-use crate::domain::state_topic::values::{MirrorPartition, PartitionValue};
+use crate::domain::state_topic::values::{Claim, MirrorPartition, PartitionValue};
 
 /// The topics by name.
 #[derive(Debug, Default)]
@@ -62,7 +62,8 @@ impl TopicTable {
         for (name, value) in records {
             // A topic that the configuration does not include any more may be stopped later, and must then be restored.
             let is_seeded = all || value.is_to_be_given_back() || value.stop_adds.is_some();
-            if is_seeded && is_ours(&name) && !self.topics.contains_key(&name) {
+            let is_claim = value.claim == Some(Claim::First);
+            if is_seeded && !is_claim && is_ours(&name) && !self.topics.contains_key(&name) {
                 let topic = Topic::recorded(
                     &name,
                     &value,
@@ -72,6 +73,13 @@ impl TopicTable {
             }
         }
         self.topics.len() > before
+    }
+
+    /// Removes a topic, unless one of its steps waits or runs.
+    pub(super) fn remove_idle(&mut self, name: &str) {
+        if self.get(name).is_some_and(|topic| !topic.is_busy()) {
+            self.topics.remove(name);
+        }
     }
 
     /// Removes a topic that an operator has recovered. The next round checks it as if it were new.

@@ -1,0 +1,238 @@
+//! The records of a mirror and of its pair, from the state topics of both clusters. Must not write: `turns` does.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use tokio::sync::Semaphore;
+use tokio::time::{sleep, timeout};
+
+use super::model::ReadModel;
+use super::upstream::Upstream;
+use crate::domain::access::acls::AclRule;
+use crate::domain::failback::pair_words::Names;
+use crate::domain::failback::turns::{Link, Records, Turn, copies_cluster_settings};
+use crate::domain::state_topic::state::DesiredState;
+use crate::domain::state_topic::values::{MirrorPartition, TopicValue};
+use crate::domain::status::PairStatus;
+use crate::domain::types::TopicPartition;
+use crate::kafka::cluster::{Cluster, Metadata, Topics};
+use crate::kafka::group_offsets::logs;
+use crate::wire::error_code::ErrorCode;
+
+/// The time limit for a fact about the source. A command waits for it.
+const TIMEOUT: Duration = Duration::from_secs(3);
+
+/// The pause between two looks at the position of the reader. A batch without state records wakes nobody.
+const READ_PAUSE: Duration = Duration::from_millis(10);
+
+/// A mirror that has a pair.
+#[derive(Debug)]
+pub(crate) struct Pairing {
+    pub(crate) names: Names,
+    here: ReadModel,
+    upstream: Upstream,
+    source: Cluster,
+    destination: Cluster,
+    /// The source has said that it has no state topic.
+    is_absent: AtomicBool,
+    /// The topics that wait for an operator.
+    waiting: Mutex<Vec<(Arc<str>, Turn)>>,
+    /// One take at a time, so that the mirror does not withdraw the claim of a running command.
+    pub(super) takes: Semaphore,
+}
+
+impl Pairing {
+    /// `here` is the state topic of the destination, and `upstream` that of the source.
+    pub(crate) fn new(
+        (mirror, pair, state_topic): (&str, &str, &str),
+        (source, destination): (&Cluster, &Cluster),
+        here: &ReadModel,
+        upstream: &Upstream,
+    ) -> Self {
+        Self {
+            names: Names {
+                mirror: mirror.into(),
+                pair: pair.into(),
+                state_topic: state_topic.into(),
+                source: source.tools().server().to_string(),
+                destination: destination.tools().server().to_string(),
+            },
+            here: here.clone(),
+            upstream: upstream.clone(),
+            source: source.clone(),
+            destination: destination.clone(),
+            is_absent: AtomicBool::new(false),
+            waiting: Mutex::default(),
+            takes: Semaphore::new(1),
+        }
+    }
+
+    pub(crate) fn link(&self) -> Link {
+        match self.upstream.model() {
+            Some(there) if there.is_loaded() => {
+                let (id, pair) = (self.destination.cluster_id(), there.mirror(&self.names.pair));
+                Link::of(&self.names.mirror, id.as_deref(), pair.as_ref())
+            }
+            None if self.is_absent.load(Ordering::Relaxed) => Link::NeverRan,
+            Some(_) | None => Link::Unreadable,
+        }
+    }
+
+    /// The source's state topic, if its records of the pair count.
+    fn there(&self, link: Link) -> Option<&ReadModel> {
+        let counts = !matches!(link, Link::Unreadable | Link::OtherCluster);
+        self.upstream.model().filter(|_| counts)
+    }
+
+    /// The records of a topic, as far as both state topics are read.
+    pub(crate) fn records(&self, topic: &Arc<str>) -> Records {
+        let (mirror, pair, link) = (&self.names.mirror, &self.names.pair, self.link());
+        let there = self.there(link);
+        let left = |model: &ReadModel, mirror: &Arc<str>| {
+            let mut all = model.stopped_topics(topic).into_iter();
+            all.find(|left| left.mirror == *mirror)
+        };
+        let theirs = there.and_then(|there| {
+            there.topic(pair, topic).or_else(|| {
+                // A pair that runs again after its deletion has lost its turns.
+                let left = left(there, pair).filter(|_| link != Link::Mutual)?;
+                Some(TopicValue {
+                    desired: DesiredState::Stopped,
+                    destination_topic_id: left.destination_topic_id,
+                    ..TopicValue::default()
+                })
+            })
+        });
+        let round = |model: &ReadModel, mirror: &Arc<str>| {
+            let history = model.history(&MirrorPartition::new(mirror, topic, 0));
+            history.map_or(0, |history| history.round)
+        };
+        Records {
+            link,
+            ours: self.here.topic(mirror, topic),
+            theirs,
+            rounds: (round(&self.here, mirror), there.map_or(0, |there| round(there, pair))),
+            was_deleted: left(&self.here, mirror).is_some(),
+        }
+    }
+
+    /// The recorded topics of the pair.
+    pub(crate) fn their_topics(&self) -> BTreeMap<Arc<str>, TopicValue> {
+        let there = self.there(self.link());
+        there.map_or_else(BTreeMap::new, |there| there.topics(&self.names.pair))
+    }
+
+    /// The ACLs that the pair has copied from our destination.
+    pub(crate) fn their_acls(&self) -> BTreeSet<AclRule> {
+        let link = self.link();
+        let there = self.there(link).filter(|_| link == Link::Mutual);
+        there.map_or_else(BTreeSet::new, |there| there.copied_acls(&self.names.pair))
+    }
+
+    /// See [`copies_cluster_settings`].
+    pub(crate) fn copies_cluster_settings(&self) -> bool {
+        let copied = |topics: BTreeMap<Arc<str>, TopicValue>| {
+            let topics = topics.values();
+            topics.filter(|one| one.desired != DesiredState::Stopped).count()
+        };
+        let (mirror, pair) = (&self.names.mirror, &self.names.pair);
+        let ours = (copied(self.here.topics(mirror)), mirror);
+        self.link() != Link::Mutual || copies_cluster_settings(ours, (copied(self.their_topics()), pair))
+    }
+
+    /// True if the mirror begins with new topics after a stop of all its topics: its source may be the active cluster again.
+    pub(crate) fn outlasts_failover(&self) -> bool {
+        matches!(self.link(), Link::Mutual | Link::Unreadable)
+    }
+
+    /// True if a stop may add this topic of the source, which the mirror has not recorded.
+    pub(crate) fn is_new(&self, topic: &Arc<str>) -> bool {
+        let records = self.records(topic);
+        records.link != Link::Unreadable
+            && records.theirs.is_none()
+            && !self.waiting().iter().any(|(name, _)| name == topic)
+    }
+
+    /// The topics that wait for an operator, by the last listings.
+    pub(crate) fn waiting(&self) -> MutexGuard<'_, Vec<(Arc<str>, Turn)>> {
+        self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(crate) fn status(&self) -> PairStatus {
+        let mut names: BTreeSet<Arc<str>> = self.their_topics().into_keys().collect();
+        names.extend(self.here.topics(&self.names.mirror).into_keys());
+        let topics = names.into_iter().map(|name| {
+            let records = self.records(&name);
+            (name, records)
+        });
+        let waiting = self.waiting().clone();
+        self.names.status(self.link(), topics, &waiting)
+    }
+
+    /// Those of `topics` that the source has now; `None` if it does not say.
+    pub(crate) async fn at_source(&self, topics: Vec<Arc<str>>) -> Option<BTreeSet<Arc<str>>> {
+        let found = timeout(TIMEOUT, self.source.refresh(Topics::Named(topics.clone()))).await;
+        let found = found.ok()?.ok()?;
+        let exists = |name: &Arc<str>| found.topics.get(name).is_some_and(|one| one.error.is_none());
+        Some(topics.into_iter().filter(exists).collect())
+    }
+
+    /// Those of `topics` that the pair neither has nor claims now; `None` if its state topic cannot be read.
+    pub(crate) async fn free_topics(&self, mut topics: Vec<Arc<str>>) -> Option<Vec<Arc<str>>> {
+        let is_read = self.read_to_end().await;
+        topics.retain(|topic| !self.records(topic).is_theirs());
+        is_read.then_some(topics)
+    }
+
+    /// Finds out if the source has no state topic. A `listing` also leaves out a topic that truemirror may not see.
+    pub(crate) async fn look(&self, listing: &Metadata) {
+        let is_absent = match listing.topics.contains_key(&self.names.state_topic) {
+            true => Some(false),
+            false => self.is_absent_now().await,
+        };
+        if let Some(is_absent) = is_absent {
+            self.is_absent.store(is_absent, Ordering::Relaxed);
+        }
+    }
+
+    async fn is_absent_now(&self) -> Option<bool> {
+        let name = &self.names.state_topic;
+        let request = self.source.refresh(Topics::Named(vec![Arc::clone(name)]));
+        let found = timeout(TIMEOUT, request).await.ok()?.ok()?;
+        let topic = found.topics.get(name);
+        Some(topic.is_none_or(|topic| topic.error == ErrorCode::UNKNOWN_TOPIC_OR_PARTITION))
+    }
+
+    /// Waits until [`Self::records`] has all that the source's state topic has now. False if that is not certain in time.
+    pub(super) async fn read_to_end(&self) -> bool {
+        let Some(there) = self.upstream.model() else {
+            return self.is_absent_now().await == Some(true) && self.link() == Link::NeverRan;
+        };
+        let reading = async {
+            let name = &self.names.state_topic;
+            let partitions: Vec<_> = (0..there.partitions()).map(|index| TopicPartition::new(name, index)).collect();
+            let (logs, _) = logs(&self.source, partitions.clone(), TIMEOUT).await;
+            if logs.len() < partitions.len() {
+                self.source.request_refresh();
+                return false;
+            }
+            while !there.is_loaded() || logs.iter().any(|(name, log)| there.end(name.partition) < *log.end()) {
+                sleep(READ_PAUSE).await;
+            }
+            true
+        };
+        timeout(TIMEOUT, Box::pin(reading)).await == Ok(true)
+    }
+}
+
+/// The mirrors of a process that have a pair. Clones share them.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Pairings(Arc<Mutex<BTreeMap<Arc<str>, Arc<Pairing>>>>);
+
+impl Pairings {
+    pub(super) fn all(&self) -> MutexGuard<'_, BTreeMap<Arc<str>, Arc<Pairing>>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}

@@ -1,0 +1,91 @@
+//! Handles a start of a mirror that has a pair. Must not start a topic that the pair has.
+
+use std::sync::Arc;
+
+use super::mirror_service::MirrorService;
+use crate::coordinator::messages::{refused, unavailable};
+use crate::coordinator::{Pairing, TurnError};
+use crate::wire::error_code::ErrorCode;
+
+/// The error code and the message of a topic or of the whole call.
+type Refused = (ErrorCode, Option<Arc<str>>);
+
+/// A topic, and whether it is started.
+type Outcome = (Arc<str>, Result<(), Refused>);
+
+impl MirrorService {
+    /// The topics that the mirror selects but has not recorded, because its pair has them or an operator must decide.
+    pub(super) fn left_to_pair(&self, pairing: &Pairing) -> Vec<Arc<str>> {
+        let mut topics: Vec<Arc<str>> = pairing.their_topics().into_keys().collect();
+        topics.extend(pairing.waiting().iter().map(|(name, _)| Arc::clone(name)));
+        let configured = self.configured(&pairing.names.mirror);
+        topics.retain(|topic| configured.as_ref().is_some_and(|one| one.filter.matches(topic)));
+        topics
+    }
+
+    /// Starts the topics, and returns the outcome of each.
+    pub(super) async fn start_paired(
+        &self,
+        pairing: &Pairing,
+        topics: Vec<Arc<str>>,
+        seen_offset: Option<i64>,
+        dry_run: bool,
+    ) -> Result<Vec<Outcome>, Refused> {
+        let (states, mirror) = (&self.states, &pairing.names.mirror);
+        let own = states.start_within_turn(mirror, topics.clone(), seen_offset, dry_run);
+        let own = own.await.map_err(unavailable)?;
+        let (mut outcomes, mut others) = (Vec::new(), Vec::new());
+        for (topic, own) in topics.into_iter().zip(own) {
+            match own {
+                Ok(true) => outcomes.push((topic, Ok(()))),
+                Ok(false) => others.push(topic),
+                Err(refusal) => outcomes.push((topic, Err(refused(&refusal)))),
+            }
+        }
+        if others.is_empty() {
+            return Ok(outcomes);
+        }
+        let started = match self.take_by_hand(pairing, others.clone(), dry_run).await {
+            Ok(started) => Ok(started),
+            Err(TurnError::Unavailable(reason)) => return Err(unavailable(reason)),
+            Err(unread @ TurnError::Unread) => Err(format!(
+                "{unread}. Repeat the command then, or remove pair from the file first"
+            )),
+        };
+        for topic in others {
+            let outcome = match &started {
+                Ok(started) if started.contains(&topic) => Ok(()),
+                Ok(_) => Err((ErrorCode::TOPIC_ALREADY_IN_CLUSTER_MIRROR, pairing.names.refusal())),
+                Err(message) => Err((ErrorCode::INVALID_REQUEST, message.clone())),
+            };
+            let outcome = outcome.map_err(|(code, message)| (code, Some(Arc::from(message))));
+            outcomes.push((topic, outcome));
+        }
+        Ok(outcomes)
+    }
+
+    /// The topics that are started, or would be.
+    async fn take_by_hand(
+        &self,
+        pairing: &Pairing,
+        topics: Vec<Arc<str>>,
+        dry_run: bool,
+    ) -> Result<Vec<Arc<str>>, TurnError> {
+        let free = pairing.free_topics(topics).await.ok_or(TurnError::Unread)?;
+        if dry_run || free.is_empty() {
+            return Ok(free);
+        }
+        // A typing error must not leave a record. The mirror begins with such a topic as soon as the source has it.
+        let found = pairing.at_source(free.clone()).await;
+        let found = found.ok_or(TurnError::Unread)?;
+        let (known, mut accepted): (Vec<_>, Vec<_>) = free
+            .into_iter()
+            .partition(|topic| found.contains(topic) || pairing.records(topic).ours.is_some());
+        self.states.take_turns(pairing, known.clone(), |_, _| true).await?;
+        // The mirror may have taken its turn by itself meanwhile.
+        let own = self.states.start_within_turn(&pairing.names.mirror, known.clone(), None, true);
+        let own = known.into_iter().zip(own.await?);
+        accepted.extend(own.filter(|(_, own)| *own == Ok(true)).map(|(topic, _)| topic));
+        Ok(accepted)
+    }
+}
