@@ -63,6 +63,7 @@
 //! | The tokens of Amazon MSK and Google | `kafka/login/cloud`; only `environment.rs` has the clouds' addresses, and a build for unit tests has none |
 //! | A key of `client.properties` | `config/client_properties.rs`; `security/store.rs` opens JKS and PKCS12 |
 //! | The writer of each offset, and the end of an earlier mirror | `domain/failback/history.rs`; `coordinator/earlier.rs` reads both state topics |
+//! | Whose turn it is in a pair of mirrors | `domain/failback/turns.rs`; `coordinator/turns.rs` claims and starts |
 //! | An existing topic continues | `verify/alignment.rs` |
 //! | The records that `on_divergence` would remove, and the rights for every later step | `removal` |
 //! | The write fence of a switch | `sync/write_fence.rs`; `sync/topics/hand_over.rs` takes it over on the way back |

@@ -328,7 +328,10 @@ impl Mirrors {
         };
         let upstream = Upstream::default();
         // A drill copies the table of its mirror, but runs in one direction.
-        let pair = mirror.pair.as_deref().filter(|_| !is_of_drill(&mirror.name));
+        let pair = mirror
+            .pair
+            .as_deref()
+            .filter(|_| !is_of_drill(&mirror.name));
         let pairing = pair.map(|pair| {
             let names = (mirror.name.as_str(), pair, config.state.topic.as_str());
             Pairing::new(names, (&source, &destination), states.model(), &upstream)

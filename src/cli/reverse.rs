@@ -137,12 +137,22 @@ fn reversed(tables: &Table, name: &str) -> String {
 /// Moves the listener and the HTTP port up, so that both directions can run on one host. Port 0 stays.
 fn move_ports(tables: &mut Table) {
     let binds = [("listener", LISTENER_BIND), ("http", HTTP_BIND)].map(|(table, default)| {
-        let bind = tables.get(table).and_then(|table| table.get("bind")?.as_str());
+        let bind = tables
+            .get(table)
+            .and_then(|table| table.get("bind")?.as_str());
         let bind = bind.unwrap_or(default).parse::<SocketAddr>().ok();
-        bind.filter(|bind| bind.port() != 0).map(|bind| (table, bind))
+        bind.filter(|bind| bind.port() != 0)
+            .map(|bind| (table, bind))
     });
-    let ports: Vec<u16> = binds.iter().flatten().map(|(_, bind)| bind.port()).collect();
-    let moved = |port: u16, step: i16| port.checked_add_signed(step).filter(|new| *new != 0 && !ports.contains(new));
+    let ports: Vec<u16> = binds
+        .iter()
+        .flatten()
+        .map(|(_, bind)| bind.port())
+        .collect();
+    let moved = |port: u16, step: i16| {
+        port.checked_add_signed(step)
+            .filter(|new| *new != 0 && !ports.contains(new))
+    };
     let fits = |step: &i16| ports.iter().all(|port| moved(*port, *step).is_some());
     let step = [2, 3, -2, -3].into_iter().find(fits).unwrap_or(0);
     for (name, mut bind) in binds.into_iter().flatten() {
@@ -227,8 +237,14 @@ on_gap = "fail"
         };
         assert_eq!(mirror.name, "us-to-eu");
         assert_eq!(mirror.pair.as_deref(), Some("eu-to-us"));
-        assert!(text.contains("needs the line pair = \"us-to-eu\""), "{text}");
-        assert_eq!((config.listener.bind.port(), config.http.bind.port()), (9496, 9497));
+        assert!(
+            text.contains("needs the line pair = \"us-to-eu\""),
+            "{text}"
+        );
+        assert_eq!(
+            (config.listener.bind.port(), config.http.bind.port()),
+            (9496, 9497)
+        );
         assert_eq!(
             mirror.topics.on_unselected,
             crate::config::OnUnselected::Keep

@@ -187,6 +187,7 @@ impl Coordinators {
             model: model.clone(),
             membership: parts.group.membership(),
             peers: Arc::new(Peers::new(parts.to_peers.clone())),
+            pairings: Pairings::default(),
             incarnation: Arc::clone(&parts.incarnation),
             metrics: parts.metrics.clone(),
         };

@@ -56,8 +56,8 @@ impl Pairing {
                 mirror: mirror.into(),
                 pair: pair.into(),
                 state_topic: state_topic.into(),
-                source: source.tools().server().to_string(),
-                destination: destination.tools().server().to_string(),
+                source: source.tools().server().to_owned(),
+                destination: destination.tools().server().to_owned(),
             },
             here: here.clone(),
             upstream: upstream.clone(),
@@ -72,7 +72,10 @@ impl Pairing {
     pub(crate) fn link(&self) -> Link {
         match self.upstream.model() {
             Some(there) if there.is_loaded() => {
-                let (id, pair) = (self.destination.cluster_id(), there.mirror(&self.names.pair));
+                let (id, pair) = (
+                    self.destination.cluster_id(),
+                    there.mirror(&self.names.pair),
+                );
                 Link::of(&self.names.mirror, id.as_deref(), pair.as_ref())
             }
             None if self.is_absent.load(Ordering::Relaxed) => Link::NeverRan,
@@ -113,7 +116,10 @@ impl Pairing {
             link,
             ours: self.here.topic(mirror, topic),
             theirs,
-            rounds: (round(&self.here, mirror), there.map_or(0, |there| round(there, pair))),
+            rounds: (
+                round(&self.here, mirror),
+                there.map_or(0, |there| round(there, pair)),
+            ),
             was_deleted: left(&self.here, mirror).is_some(),
         }
     }
@@ -135,11 +141,14 @@ impl Pairing {
     pub(crate) fn copies_cluster_settings(&self) -> bool {
         let copied = |topics: BTreeMap<Arc<str>, TopicValue>| {
             let topics = topics.values();
-            topics.filter(|one| one.desired != DesiredState::Stopped).count()
+            topics
+                .filter(|one| one.desired != DesiredState::Stopped)
+                .count()
         };
         let (mirror, pair) = (&self.names.mirror, &self.names.pair);
         let ours = (copied(self.here.topics(mirror)), mirror);
-        self.link() != Link::Mutual || copies_cluster_settings(ours, (copied(self.their_topics()), pair))
+        self.link() != Link::Mutual
+            || copies_cluster_settings(ours, (copied(self.their_topics()), pair))
     }
 
     /// True if the mirror begins with new topics after a stop of all its topics: its source may be the active cluster again.
@@ -175,7 +184,12 @@ impl Pairing {
     pub(crate) async fn at_source(&self, topics: Vec<Arc<str>>) -> Option<BTreeSet<Arc<str>>> {
         let found = timeout(TIMEOUT, self.source.refresh(Topics::Named(topics.clone()))).await;
         let found = found.ok()?.ok()?;
-        let exists = |name: &Arc<str>| found.topics.get(name).is_some_and(|one| one.error.is_none());
+        let exists = |name: &Arc<str>| {
+            found
+                .topics
+                .get(name)
+                .is_some_and(|one| one.error.is_none())
+        };
         Some(topics.into_iter().filter(exists).collect())
     }
 
@@ -212,13 +226,19 @@ impl Pairing {
         };
         let reading = async {
             let name = &self.names.state_topic;
-            let partitions: Vec<_> = (0..there.partitions()).map(|index| TopicPartition::new(name, index)).collect();
+            let partitions: Vec<_> = (0..there.partitions())
+                .map(|index| TopicPartition::new(name, index))
+                .collect();
             let (logs, _) = logs(&self.source, partitions.clone(), TIMEOUT).await;
             if logs.len() < partitions.len() {
                 self.source.request_refresh();
                 return false;
             }
-            while !there.is_loaded() || logs.iter().any(|(name, log)| there.end(name.partition) < *log.end()) {
+            while !there.is_loaded()
+                || logs
+                    .iter()
+                    .any(|(name, log)| there.end(name.partition) < *log.end())
+            {
                 sleep(READ_PAUSE).await;
             }
             true

@@ -112,7 +112,9 @@ impl Handle {
         }
         let settling = self.decide(mirror, move |draft, mirror| {
             let started = turns.into_iter().filter_map(|(topic, state_epoch, turn)| {
-                draft.settle_claim(mirror, &topic, state_epoch, turn).then_some(topic)
+                draft
+                    .settle_claim(mirror, &topic, state_epoch, turn)
+                    .then_some(topic)
             });
             started.collect::<BTreeSet<_>>()
         });

@@ -34,7 +34,7 @@ impl Upstream {
         self.0.get_or_init(|| SourceStateTopic { name, model });
     }
 
-    pub(crate) pub(super) fn model(&self) -> Option<&ReadModel> {
+    pub(crate) fn model(&self) -> Option<&ReadModel> {
         self.0.get().map(|topic| &topic.model)
     }
 

@@ -257,7 +257,9 @@ impl MirrorService {
         let patterns = matcher(&request.include_patterns)?;
         let known = self.states.model().topics(&mirror).into_keys();
         let known = known.chain(self.left_to_clients(&mirror));
-        let pairing = self.configured(&mirror).and_then(|_| self.states.pairing(&mirror));
+        let pairing = self
+            .configured(&mirror)
+            .and_then(|_| self.states.pairing(&mirror));
         let left = pairing.as_ref().map(|pairing| self.left_to_pair(pairing));
         let known = known.chain(left.unwrap_or_default());
         let mut topics: BTreeSet<Arc<str>> = known.filter(|name| patterns.matches(name)).collect();
@@ -277,7 +279,8 @@ impl MirrorService {
             }
         }
         if let Some(pairing) = &pairing {
-            let started = self.start_paired(pairing, to_change, seen_offset(&request), request.dry_run);
+            let started =
+                self.start_paired(pairing, to_change, seen_offset(&request), request.dry_run);
             let started = started.await?.into_iter();
             results.extend(started.map(|(topic, outcome)| topic_result(topic, outcome)));
         } else if !to_change.is_empty() {

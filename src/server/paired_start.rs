@@ -19,7 +19,11 @@ impl MirrorService {
         let mut topics: Vec<Arc<str>> = pairing.their_topics().into_keys().collect();
         topics.extend(pairing.waiting().iter().map(|(name, _)| Arc::clone(name)));
         let configured = self.configured(&pairing.names.mirror);
-        topics.retain(|topic| configured.as_ref().is_some_and(|one| one.filter.matches(topic)));
+        topics.retain(|topic| {
+            configured
+                .as_ref()
+                .is_some_and(|one| one.filter.matches(topic))
+        });
         topics
     }
 
@@ -55,7 +59,10 @@ impl MirrorService {
         for topic in others {
             let outcome = match &started {
                 Ok(started) if started.contains(&topic) => Ok(()),
-                Ok(_) => Err((ErrorCode::TOPIC_ALREADY_IN_CLUSTER_MIRROR, pairing.names.refusal())),
+                Ok(_) => Err((
+                    ErrorCode::TOPIC_ALREADY_IN_CLUSTER_MIRROR,
+                    pairing.names.refusal(),
+                )),
                 Err(message) => Err((ErrorCode::INVALID_REQUEST, message.clone())),
             };
             let outcome = outcome.map_err(|(code, message)| (code, Some(Arc::from(message))));
@@ -81,11 +88,18 @@ impl MirrorService {
         let (known, mut accepted): (Vec<_>, Vec<_>) = free
             .into_iter()
             .partition(|topic| found.contains(topic) || pairing.records(topic).ours.is_some());
-        self.states.take_turns(pairing, known.clone(), |_, _| true).await?;
+        self.states
+            .take_turns(pairing, known.clone(), |_, _| true)
+            .await?;
         // The mirror may have taken its turn by itself meanwhile.
-        let own = self.states.start_within_turn(&pairing.names.mirror, known.clone(), None, true);
+        let own = self
+            .states
+            .start_within_turn(&pairing.names.mirror, known.clone(), None, true);
         let own = known.into_iter().zip(own.await?);
-        accepted.extend(own.filter(|(_, own)| *own == Ok(true)).map(|(topic, _)| topic));
+        accepted.extend(
+            own.filter(|(_, own)| *own == Ok(true))
+                .map(|(topic, _)| topic),
+        );
         Ok(accepted)
     }
 }

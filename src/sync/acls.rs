@@ -122,7 +122,8 @@ impl Job {
     /// True if the mirror has a topic that is not to be stopped, and the source is still the cluster that the mirror began with.
     fn is_due(&self) -> bool {
         self.context
-            .has_topic(|desired| desired != DesiredState::Stopped) && self.context.copies_cluster_settings()
+            .has_topic(|desired| desired != DesiredState::Stopped)
+            && self.context.copies_cluster_settings()
     }
 
     async fn copy(&mut self) -> Result<(), AclError> {

@@ -52,7 +52,10 @@ struct Job {
 impl Round for Job {
     async fn round(&mut self) -> Option<Result<(), RoundError>> {
         let is_mirrored = |desired| desired == DesiredState::Mirroring;
-        if !self.context.has_topic(is_mirrored) || !self.context.copies_cluster_settings() || !self.context.source_contact.view().reachable {
+        if !self.context.has_topic(is_mirrored)
+            || !self.context.copies_cluster_settings()
+            || !self.context.source_contact.view().reachable
+        {
             return None;
         }
         self.failure = None;

@@ -64,7 +64,9 @@ impl Lister {
             let gate = prepared.topics.get(name).map(|entry| &entry.gate);
             let is_left = || model.left_by(mirror, name, None).is_some();
             matches!(gate, Some(TopicGate::Failed { .. }))
-                || pairing.as_ref().is_some_and(|pairing| !pairing.is_new(name))
+                || pairing
+                    .as_ref()
+                    .is_some_and(|pairing| !pairing.is_new(name))
                 || model.rival(mirror, name).is_some()
                 || model.stopped_by(mirror, name).is_some()
                 || (self.on_divergence != OnDivergence::Fail && is_left())

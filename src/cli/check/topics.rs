@@ -57,7 +57,9 @@ async fn other_direction(pair: &Pair<'_>, report: &mut CheckReport) {
     let (label, link) = (pair.mirror.name.as_str(), pairing.link());
     match pairing.names.fault(link) {
         None => report.ok("pair", label, pairing.status().summary),
-        Some((found, remedy)) if link == Link::Unreadable => report.fail("pair", label, found, remedy),
+        Some((found, remedy)) if link == Link::Unreadable => {
+            report.fail("pair", label, found, remedy)
+        }
         Some((found, remedy)) => report.warn("pair", label, found, remedy),
     }
 }

@@ -14,7 +14,12 @@ use crate::domain::topics::desired::{
 
 /// True if any topic is not stopped.
 pub(super) fn any_is_active(topics: &MirrorTopics) -> bool {
-    let stopped = |topic: &Topic| matches!(topic.plan, TopicPlan::Leave(DesiredState::Stopped) | TopicPlan::StandsBy(_));
+    let stopped = |topic: &Topic| {
+        matches!(
+            topic.plan,
+            TopicPlan::Leave(DesiredState::Stopped) | TopicPlan::StandsBy(_)
+        )
+    };
     topics.values().any(|topic| !stopped(topic))
 }
 

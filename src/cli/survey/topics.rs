@@ -8,7 +8,7 @@ use futures::StreamExt;
 use futures::stream;
 
 use super::{Connected, POLICY, Pair, SurveyError, state};
-use crate::coordinator::{Earlier, Upstream};
+use crate::coordinator::{Earlier, Pairing, Upstream};
 use crate::domain::error_chain::chain;
 use crate::domain::failback::turns::{Listed, Turn};
 use crate::domain::state_topic::state::DesiredState;
@@ -140,11 +140,15 @@ pub(in crate::cli) async fn plan_topics(
             source: pair.source.metadata.topic_id(&name),
             destination: here.map(|here| here.topic_id),
         };
-        let turn = pairing.as_ref().map_or(Turn::Ours, |pairing| pairing.records(&name).turn(listed));
+        let turn = pairing
+            .as_ref()
+            .map_or(Turn::Ours, |pairing| pairing.records(&name).turn(listed));
         if turn == Turn::Take {
             known.desired = DesiredState::Mirroring;
         }
-        let standby = pairing.as_ref().filter(|_| !matches!(turn, Turn::Ours | Turn::Take));
+        let standby = pairing
+            .as_ref()
+            .filter(|_| !matches!(turn, Turn::Ours | Turn::Take));
         let plan = if let Some(pairing) = standby {
             Err(TopicPlan::StandsBy(pairing.names.reason(turn, &name)))
         } else if known.desired != DesiredState::Mirroring {

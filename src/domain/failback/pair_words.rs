@@ -33,15 +33,24 @@ impl Names {
                 "if the source answers, grant Read and Describe on this topic there".to_owned(),
             ),
             Link::NeverRan => (
-                format!("the source has no record of mirror {pair}, so nothing continues a stopped topic"),
-                format!("run mirror {pair} beside the source, with the same state.topic; truemirror reverse prints its file"),
+                format!(
+                    "the source has no record of mirror {pair}, so nothing continues a stopped topic"
+                ),
+                format!(
+                    "run mirror {pair} beside the source, with the same state.topic; truemirror reverse prints its file"
+                ),
             ),
             Link::OneSided => (
-                format!("mirror {pair} does not name mirror {mirror} as its pair, so a topic that was stopped here waits for truemirror start"),
+                format!(
+                    "mirror {pair} does not name mirror {mirror} as its pair, so a topic that was stopped here waits for truemirror start"
+                ),
                 format!("set pair = \"{mirror}\" in the file of mirror {pair}"),
             ),
             Link::OtherCluster => (
-                format!("mirror {pair} copies from another cluster than {}, so mirror {mirror} works without a pair", self.destination),
+                format!(
+                    "mirror {pair} copies from another cluster than {}, so mirror {mirror} works without a pair",
+                    self.destination
+                ),
                 format!("correct pair here, or mirror.source of mirror {pair}"),
             ),
         })
@@ -53,8 +62,12 @@ impl Names {
         let start = |mirror: &str| format!("truemirror start --mirror {mirror} --topics {topics}");
         match turn {
             Turn::Ours | Turn::Take => format!("it is the turn of mirror {mirror}"),
-            Turn::Theirs => format!("it is the turn of mirror {pair}; mirror {mirror} continues when that has stopped the topic"),
-            Turn::Stopped => format!("STOPPED, until mirror {pair} has had its turn, or until truemirror start"),
+            Turn::Theirs => format!(
+                "it is the turn of mirror {pair}; mirror {mirror} continues when that has stopped the topic"
+            ),
+            Turn::Stopped => {
+                format!("STOPPED, until mirror {pair} has had its turn, or until truemirror start")
+            }
             Turn::Undecided => format!(
                 "both clusters have the topic, and no record says whose turn it is; if clients use {}, run {}, else {}",
                 self.source,
@@ -111,12 +124,29 @@ impl Names {
         let (mirror, pair) = (&self.mirror, &self.pair);
         let (source, destination) = (&self.source, &self.destination);
         let (active, mut summary) = match (at_source.is_empty(), at_destination.is_empty()) {
-            (true, true) => (None, format!("The active cluster of mirrors {mirror} and {pair} is not known yet.")),
-            (false, true) => (Some("source"), format!("The active cluster is {source}, the source of mirror {mirror}; mirror {pair} stands by.")),
-            (true, false) => (Some("destination"), format!("The active cluster is {destination}, the source of mirror {pair}; mirror {mirror} stands by.")),
+            (true, true) => (
+                None,
+                format!("The active cluster of mirrors {mirror} and {pair} is not known yet."),
+            ),
+            (false, true) => (
+                Some("source"),
+                format!(
+                    "The active cluster is {source}, the source of mirror {mirror}; mirror {pair} stands by."
+                ),
+            ),
+            (true, false) => (
+                Some("destination"),
+                format!(
+                    "The active cluster is {destination}, the source of mirror {pair}; mirror {mirror} stands by."
+                ),
+            ),
             (false, false) => (
                 Some("both"),
-                format!("Both clusters are active: {source} for {}; {destination} for {}.", listed(&at_source), listed(&at_destination)),
+                format!(
+                    "Both clusters are active: {source} for {}; {destination} for {}.",
+                    listed(&at_source),
+                    listed(&at_destination)
+                ),
             ),
         };
         if !idle.is_empty() {
@@ -130,7 +160,10 @@ impl Names {
                 [name] => self.reason(turn, name),
                 _ => self.reason(turn, "TOPIC"),
             };
-            summary.push_str(&format!(" Neither mirror copies {}: {reason}.", listed(&names)));
+            summary.push_str(&format!(
+                " Neither mirror copies {}: {reason}.",
+                listed(&names)
+            ));
         }
         if let Some(fault) = self.sentence(link) {
             summary.push_str(&format!(" Note: {fault}."));
@@ -180,7 +213,10 @@ mod tests {
             names.status(Link::Mutual, topics, waiting)
         };
         let standby = status(&[("a", false)], &[]);
-        assert_eq!((standby.active, standby.is_well), (Some("destination"), true));
+        assert_eq!(
+            (standby.active, standby.is_well),
+            (Some("destination"), true)
+        );
         assert_eq!(
             standby.summary,
             "The active cluster is us:9092, the source of mirror p; mirror m stands by."
@@ -190,7 +226,14 @@ mod tests {
             "Both clusters are active: eu:9092 for a; us:9092 for b."
         );
         let undecided = status(&[("a", true)], &[("c".into(), Turn::Undecided)]);
-        assert_eq!((undecided.active, undecided.is_well), (Some("source"), false));
-        assert!(undecided.summary.contains("truemirror start --mirror m --topics c"));
+        assert_eq!(
+            (undecided.active, undecided.is_well),
+            (Some("source"), false)
+        );
+        assert!(
+            undecided
+                .summary
+                .contains("truemirror start --mirror m --topics c")
+        );
     }
 }

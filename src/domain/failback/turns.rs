@@ -207,7 +207,10 @@ fn is_another(id: TopicId, known: impl Iterator<Item = TopicId>) -> bool {
 
 /// True if this mirror of a mutual pair copies the ACLs, quotas and configs of groups. They belong to a whole cluster, so only the mirror
 /// with more topics does. Each side is a number of topics and a name.
-pub(crate) fn copies_cluster_settings(ours: (usize, &Arc<str>), theirs: (usize, &Arc<str>)) -> bool {
+pub(crate) fn copies_cluster_settings(
+    ours: (usize, &Arc<str>),
+    theirs: (usize, &Arc<str>),
+) -> bool {
     ours.0.cmp(&theirs.0).then(theirs.1.cmp(ours.1)).is_gt()
 }
 
@@ -279,7 +282,13 @@ mod tests {
             (Mutual, Some(&third), Some(&second), both, Turn::Stopped),
             (Mutual, None, Some(&second), only_source, Turn::Deleted),
             (Mutual, Some(&third), Some(&second), new_source, Turn::Take),
-            (Mutual, None, Some(&second), new_destination, Turn::Undecided),
+            (
+                Mutual,
+                None,
+                Some(&second),
+                new_destination,
+                Turn::Undecided,
+            ),
             (Mutual, Some(&added), None, only_source, Turn::Ours),
             (Mutual, Some(&added), None, both, Turn::Undecided),
             (Mutual, Some(&added), Some(&running), both, Turn::Theirs),

@@ -16,7 +16,11 @@ impl Draft<'_> {
     }
 
     /// Claims a topic, which stays stopped. Returns its record; `None` if the mirror has the topic already, or is deleted.
-    pub(crate) fn claim_topic(&mut self, mirror: &Arc<str>, topic: &Arc<str>) -> Option<TopicValue> {
+    pub(crate) fn claim_topic(
+        &mut self,
+        mirror: &Arc<str>,
+        topic: &Arc<str>,
+    ) -> Option<TopicValue> {
         self.mirror(mirror).filter(|mirror| !mirror.deleting)?;
         match self.topic(mirror, topic).map(TopicValue::is_unfinished) {
             Some(true) => return None,
@@ -81,7 +85,12 @@ impl Draft<'_> {
         Ok(true)
     }
 
-    fn start_turn(&mut self, mirror: &Arc<str>, topic: &Arc<str>, turn: i32) -> Result<(), Refusal> {
+    fn start_turn(
+        &mut self,
+        mirror: &Arc<str>,
+        topic: &Arc<str>,
+        turn: i32,
+    ) -> Result<(), Refusal> {
         self.change_topic(mirror, topic, TopicChange::Start, None)?;
         self.update_topic(mirror, topic, |new| new.turn = turn);
         Ok(())
@@ -95,7 +104,9 @@ impl Draft<'_> {
         seen: TopicValue,
     ) -> bool {
         let has_pair = self.mirror(mirror).is_some_and(|one| one.pair.is_some());
-        let is_over = self.topic(mirror, topic).is_some_and(|old| !old.is_unfinished());
+        let is_over = self
+            .topic(mirror, topic)
+            .is_some_and(|old| !old.is_unfinished());
         if has_pair && is_over && !seen.restored_configs.is_empty() {
             return false;
         }
@@ -187,7 +198,10 @@ mod tests {
                 restored_configs: is_held.then(|| ("k".into(), None)).into_iter().collect(),
                 ..TopicValue::default()
             };
-            if self.record().is_some_and(|one| is_held || one.is_to_be_given_back()) {
+            if self
+                .record()
+                .is_some_and(|one| is_held || one.is_to_be_given_back())
+            {
                 self.decide(|draft, m, t| draft.remember_within_turn(m, t, seen));
             }
         }
@@ -200,7 +214,9 @@ mod tests {
         for seed in 0..300_u64 {
             let mut state = seed;
             let mut below = |end: u64| {
-                state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
+                state = state
+                    .wrapping_mul(6_364_136_223_846_793_005)
+                    .wrapping_add(1_442_695_040_888_963_407);
                 (state >> 33) % end
             };
             let (mut one, mut other) = (Half::default(), Half::default());
@@ -221,10 +237,14 @@ mod tests {
                     0 => one.view = other.record(),
                     1 => one.take = None,
                     2 | 3 => {
-                        one.decide(|draft, m, t| draft.change_topic(m, t, TopicChange::Stop, None).is_ok());
+                        one.decide(|draft, m, t| {
+                            draft.change_topic(m, t, TopicChange::Stop, None).is_ok()
+                        });
                     }
                     4 => {
-                        one.decide(|draft, m, t| draft.start_within_turn(m, t, None, false).is_ok());
+                        one.decide(|draft, m, t| {
+                            draft.start_within_turn(m, t, None, false).is_ok()
+                        });
                     }
                     5 => one.remember(true),
                     6 => one.remember(false),

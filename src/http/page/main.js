@@ -46,10 +46,11 @@ function render() {
   const wanted = all.filter((one) => isWanted(one.mirror, one.topic));
   shown = choices.state ? wanted.filter((one) => one.state === choices.state) : wanted;
   const obstacles = obstaclesOf(status, all, now);
-  const isWell = !obstacles.length && all.length > 0 && all.every((one) => one.mirrors || one.state === "STOPPED" || one.state === "PAUSED");
+  const isWell = !obstacles.length && (all.length > 0 || standsBy(status)) && status.mirrors.every(({ pair }) => !pair || pair.well)
+    && all.every((one) => one.mirrors || one.state === "STOPPED" || one.state === "PAUSED");
   const isBad = all.some((one) => one.state === "FAILED") || obstacles.some((one) => one.isBad);
   document.body.dataset.health = isBad ? "bad" : isWell ? "good" : "warn";
-  document.title = `${isBad ? "! " : ""}${mirrorsInWords(all)} truemirror ${status.sidecar}`;
+  document.title = `${isBad ? "! " : ""}${standsBy(status) ? "Stands by." : mirrorsInWords(all)} truemirror ${status.sidecar}`;
   show(at("process"), `${status.sidecar}, version ${status.version}`);
   show(at("headline"), headline(all, status));
   const server = serverOf(status);

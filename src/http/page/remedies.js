@@ -59,7 +59,9 @@ function obstaclesOf(status, partitions, now) {
       add(
         `Mirror ${mirror.name}: the source ${silence(mirror.source)}${error(mirror.source)}.`,
         "find out if the source is down or only unreachable from here (`truemirror check`). Mirroring resumes when the cluster answers. " +
-          `If the source stays down, fail over: \`truemirror stop --mirror ${name} --all\` makes the copies writable. This is one-way`,
+          (mirror.pair?.active === "destination"
+            ? "The mirror stands by, so clients are not affected"
+            : `If the source stays down, fail over: \`truemirror stop --mirror ${name} --all\` makes the copies writable. This is one-way`),
         true,
       );
     }

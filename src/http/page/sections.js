@@ -1,8 +1,10 @@
 // The parts of the page, each made of a status and of the reader's choices. Must not ask for data nor keep any.
 
-/** The first line: forgotten producers, whether it mirrors, and the loss of a failover now. */
+/** The first line: forgotten producers, the active cluster of each pair, whether it mirrors, and the loss of a failover now. */
 function headline(partitions, status) {
-  return [lateWritesInWords(status), mirrorsInWords(partitions), lossInWords(partitions)].filter(Boolean).join(" ");
+  const pairs = status.mirrors.map(({ pair }) => pair?.summary);
+  const copying = standsBy(status) ? "" : mirrorsInWords(partitions);
+  return [lateWritesInWords(status), ...pairs, copying, lossInWords(partitions)].filter(Boolean).join(" ");
 }
 
 /** Figures that the first line leaves out. */

@@ -104,6 +104,9 @@ function lagInWords({ records, isMinimum, partitions }) {
 const lagWithTime = (lag) =>
   `${lagInWords(lag)}${lag.records && isKnown(lag.seconds) && !lag.isMinimum ? ` (${duration(lag.seconds)})` : ""}`;
 
+/** True if the pair of each mirror copies all of its topics. */
+const standsBy = ({ mirrors }) => mirrors.length > 0 && mirrors.every(({ pair }) => pair?.well && pair.active === "destination");
+
 /** Whether it mirrors, in a sentence. */
 function mirrorsInWords(partitions) {
   const total = partitions.filter((one) => one.state !== "STOPPED").length;

@@ -97,7 +97,11 @@ impl Context {
         value: TopicValue,
     ) -> Result<(), StepError> {
         let (mirror, topic) = (Arc::clone(&self.mirror), Arc::clone(topic));
-        match self.states.remember_within_turn(mirror, topic, value).await? {
+        match self
+            .states
+            .remember_within_turn(mirror, topic, value)
+            .await?
+        {
             true => Ok(()),
             false => Err(StepError::Unreached("the topic is stopped".into())),
         }

@@ -34,7 +34,10 @@ impl FailedOver {
     /// Finds the topics whose stop is complete. True if they have changed.
     pub(super) fn update(&mut self, context: &Context) -> bool {
         let mut topics = context.records();
-        let outlasts = context.pairing.as_ref().is_some_and(|one| one.outlasts_failover());
+        let outlasts = context
+            .pairing
+            .as_ref()
+            .is_some_and(|one| one.outlasts_failover());
         self.all_stopped = !outlasts && are_all_stopped(&topics);
         if !self.all_stopped {
             self.logged.clear();

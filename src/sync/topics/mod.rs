@@ -354,8 +354,15 @@ impl TopicReconciler {
                 }
                 // A mirror in the other direction may have stopped. Its history and the end of a loop matter to topics that are not held.
                 // A mirror that stands by would list both clusters all the time; its check finds the end of the pair's turn.
-                let is_waiting = |name: &Arc<str>| link != Some(Link::Mutual) || self.context.desired(name) != DesiredState::Stopped;
-                if self.topics.iter().any(|(name, topic)| !topic.is_held() && is_waiting(name)) {
+                let is_waiting = |name: &Arc<str>| {
+                    link != Some(Link::Mutual)
+                        || self.context.desired(name) != DesiredState::Stopped
+                };
+                if self
+                    .topics
+                    .iter()
+                    .any(|(name, topic)| !topic.is_held() && is_waiting(name))
+                {
                     self.schedule.retry();
                 }
                 self.effects.push(source_states::next_change(changes));

@@ -69,7 +69,9 @@ impl SourceStates {
         let (model, _) = self.0.as_ref()?;
         let ours = context.destination.cluster_id()?;
         // The turn of the pair is no loop.
-        let is_stopped = context.record(topic).is_some_and(|one| !one.is_unfinished());
+        let is_stopped = context
+            .record(topic)
+            .is_some_and(|one| !one.is_unfinished());
         let mirrors = model.mirrors().into_iter();
         mirrors
             .filter(|(_, mirror)| mirror.source_cluster_id == ours)

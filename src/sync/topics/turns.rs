@@ -47,7 +47,12 @@ impl Turns {
     }
 
     /// Takes a topic of the source's listing.
-    pub(super) fn admit(&mut self, context: &Context, name: &Arc<str>, listed: Listed) -> Admission {
+    pub(super) fn admit(
+        &mut self,
+        context: &Context,
+        name: &Arc<str>,
+        listed: Listed,
+    ) -> Admission {
         let Some(pairing) = &context.pairing else {
             return Admission::Reconcile;
         };
@@ -100,7 +105,8 @@ impl Turns {
         let (states, pairing) = (context.states.clone(), Arc::clone(pairing));
         effects.push(Effect::run(async move {
             let taking = states.take_turns(&pairing, topics, move |name, records| {
-                due.get(name).is_some_and(|listed| records.turn(*listed) == Turn::Take)
+                due.get(name)
+                    .is_some_and(|listed| records.turn(*listed) == Turn::Take)
             });
             Event::TurnsTaken(taking.await)
         }));
@@ -138,7 +144,8 @@ impl Turns {
             let turn = pairing.records(name).turn(*listed);
             turn != *before && matches!(turn, Turn::Take | Turn::Ours)
         });
-        let is_new = |name: &Arc<str>| !self.seen.contains_key(name) && !self.unlisted.contains(name);
+        let is_new =
+            |name: &Arc<str>| !self.seen.contains_key(name) && !self.unlisted.contains(name);
         let has_news = has_come || recorded(context, pairing).iter().any(is_new);
         self.is_current = !has_news;
         has_news
@@ -154,16 +161,24 @@ impl Turns {
             && let Some(reason) = pairing.names.sentence(link)
         {
             match link {
-                Link::Unreadable | Link::OtherCluster => warn!(%mirror, %reason, "the mirror and its pair do not take turns"),
-                Link::NeverRan | Link::OneSided | Link::Mutual => info!(%mirror, %reason, "the mirror and its pair do not take turns"),
+                Link::Unreadable | Link::OtherCluster => {
+                    warn!(%mirror, %reason, "the mirror and its pair do not take turns")
+                }
+                Link::NeverRan | Link::OneSided | Link::Mutual => {
+                    info!(%mirror, %reason, "the mirror and its pair do not take turns")
+                }
             }
         }
-        let waiting = self.seen.iter().map(|(name, (_, turn))| (Arc::clone(name), *turn));
+        let waiting = self
+            .seen
+            .iter()
+            .map(|(name, (_, turn))| (Arc::clone(name), *turn));
         let waiting: Vec<_> = waiting
             .filter(|(_, turn)| matches!(turn, Turn::Undecided | Turn::Deleted))
             .collect();
         let before = std::mem::replace(&mut *pairing.waiting(), waiting.clone());
-        self.logged.retain(|name| waiting.iter().any(|(other, _)| other == name));
+        self.logged
+            .retain(|name| waiting.iter().any(|(other, _)| other == name));
         for entry in &waiting {
             let (topic, turn) = entry;
             // A new copy of the pair looks like this until its record is read.
@@ -179,7 +194,10 @@ impl Turns {
 
 /// The topics that the mirror has, and those that its pair has stopped.
 fn recorded(context: &Context, pairing: &Pairing) -> BTreeSet<Arc<str>> {
-    let (ours, theirs) = (context.records().into_iter(), pairing.their_topics().into_iter());
+    let (ours, theirs) = (
+        context.records().into_iter(),
+        pairing.their_topics().into_iter(),
+    );
     let ours = ours.filter(|(_, topic)| topic.is_unfinished());
     let theirs = theirs.filter(|(_, topic)| !topic.is_unfinished());
     ours.chain(theirs).map(|(name, _)| name).collect()
@@ -189,7 +207,13 @@ fn recorded(context: &Context, pairing: &Pairing) -> BTreeSet<Arc<str>> {
 fn is_of_another_mirror(context: &Context, name: &Arc<str>, listed: Listed) -> bool {
     let (model, mirror) = (context.states.model(), &context.mirror);
     let policy = context.settings.on_divergence;
-    let has = |other: Arc<str>| model.topic(&other, name).is_some_and(|one| other != *mirror && one.is_unfinished());
+    let has = |other: Arc<str>| {
+        model
+            .topic(&other, name)
+            .is_some_and(|one| other != *mirror && one.is_unfinished())
+    };
     model.mirrors().into_keys().any(has)
-        || listed.destination.is_some_and(|id| model.owned_since(mirror, name, id, policy).is_some())
+        || listed
+            .destination
+            .is_some_and(|id| model.owned_since(mirror, name, id, policy).is_some())
 }

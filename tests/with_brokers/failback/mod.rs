@@ -1,6 +1,7 @@
 //! The way back: topics that continue, are truncated or are created again, and the rescue of their records.
 
 mod existing_topics;
+mod pairs;
 mod recreate;
 mod removal;
 pub(crate) mod rescue;

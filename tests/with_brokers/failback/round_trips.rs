@@ -28,7 +28,7 @@ fn file(from: &KafkaCluster, to: &KafkaCluster, topic: &str, extra: &str) -> Str
 }
 
 /// The ids of the cluster and of a topic.
-async fn ids(cluster: &KafkaCluster, topic: &str) -> (String, [u8; 16]) {
+pub(super) async fn ids(cluster: &KafkaCluster, topic: &str) -> (String, [u8; 16]) {
     let request = MetadataRequest::default().with_topics(None);
     let response = cluster.admin(12, &request).await;
     let mut topics = response.topics.iter();
