@@ -59,20 +59,22 @@ impl Turns {
         let records = pairing.records(name);
         let turn = records.turn(listed);
         self.seen.insert(Arc::clone(name), (listed, turn));
+        let is_refused = turn == Turn::Take && is_of_another_mirror(context, name, listed);
         match turn {
             // Without the end of the pair's turn, the topic would look like a loop, and its history would be old.
             Turn::Ours if records.is_stale() => return Admission::Wait,
             Turn::Ours => return Admission::Reconcile,
             // The reconciler refuses the topic and shows the reason.
-            Turn::Take if is_of_another_mirror(context, name, listed) => {
-                if records.ours.is_none() {
-                    return Admission::Reconcile;
-                }
-            }
-            Turn::Take => {
+            Turn::Take if is_refused && records.ours.is_none() => return Admission::Reconcile,
+            Turn::Take if !is_refused => {
                 self.due.insert(Arc::clone(name), listed);
             }
-            Turn::Theirs | Turn::Stopped | Turn::Undecided | Turn::Deleted | Turn::Unknown => {}
+            Turn::Take
+            | Turn::Theirs
+            | Turn::Stopped
+            | Turn::Undecided
+            | Turn::Deleted
+            | Turn::Unknown => {}
         }
         let is_stopped = records.ours().is_some_and(|ours| !ours.is_unfinished());
         match is_stopped && listed.destination.is_some() {
@@ -135,14 +137,16 @@ impl Turns {
         false
     }
 
-    /// True if a state topic has given the mirror a topic since the last round. True only once for each round that lists both clusters.
+    /// True if a state topic has given the mirror a topic, or has ended a wait, since the last round.
+    /// True only once for each round that lists both clusters.
     pub(super) fn has_news(&mut self, context: &Context) -> bool {
         let Some(pairing) = context.pairing.as_ref().filter(|_| self.is_current) else {
             return false;
         };
         let has_come = self.seen.iter().any(|(name, (listed, before))| {
             let turn = pairing.records(name).turn(*listed);
-            turn != *before && matches!(turn, Turn::Take | Turn::Ours)
+            let has_waited = matches!(before, Turn::Undecided | Turn::Deleted);
+            turn != *before && (has_waited || matches!(turn, Turn::Take | Turn::Ours))
         });
         let is_new =
             |name: &Arc<str>| !self.seen.contains_key(name) && !self.unlisted.contains(name);

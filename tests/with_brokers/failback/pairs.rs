@@ -39,6 +39,12 @@ async fn a_pair_continues_each_stopped_topic_by_itself() {
     assert_eq!(code, Some(0), "{reversed}");
     let mut back = Daemon::start(&reversed);
 
+    forth
+        .wait_until("both mirrors name each other", |status| {
+            let summary = status["mirrors"][0]["pair"]["summary"].as_str();
+            summary.is_some_and(|summary| !summary.contains("Note:"))
+        })
+        .await;
     // Both clusters have the twin, so an operator must say which is the original.
     forth
         .wait_logged(&["no record says whose turn it is", &twin])
