@@ -1,0 +1,310 @@
+//! `truemirror switch`: asks for confirmation, begins the switch, and prints its steps. Must not do a step: the mirror's coordinator does.
+
+use std::io::{self, IsTerminal};
+use std::sync::Arc;
+use std::time::Duration;
+
+use clap::Args;
+use tokio::time::{Instant, sleep};
+
+use super::change::{confirm, write};
+use super::members::address_of;
+use super::server::{OperateError, Server, ServerArgs, accepted, secured};
+use super::topics::TopicArgs;
+use super::writable::until_writable;
+use crate::cli::output::{abridged, counted};
+use crate::cli::selection::Selection;
+use crate::domain::state_topic::switch::{SwitchOptions, SwitchStep, SwitchValue};
+use crate::host;
+use crate::kafka::connect::Address;
+use crate::kafka::dial::Secured;
+use crate::wire::error_code::ErrorCode;
+use crate::wire::mirror_rpc::{
+    DescribeClusterMirrorsRequest, MirrorResponse, StopMirrorTopicsRequest,
+};
+use crate::wire::switch_record::{SwitchOptionsFields, SwitchResult};
+
+/// The time limit of the call that begins or checks a switch. `--timeout` is for the switch.
+const CALL_TIMEOUT: Duration = Duration::from_secs(35);
+
+/// The time limit of a request for the record, and the pauses after a response and after an error.
+const READ_TIMEOUT: Duration = Duration::from_secs(3);
+const READ_PAUSE: Duration = Duration::from_millis(25);
+const RECONNECT_PAUSE: Duration = Duration::from_millis(250);
+
+/// The command ends if the record does not change for `--timeout` and this time. A new coordinator needs a session timeout.
+const PATIENCE: Duration = Duration::from_secs(60);
+
+const TIMEOUT_HELP: &str =
+    "Give the switch up if the copy is not complete after this time; mirroring then goes on";
+
+/// Arguments of `switch`.
+#[derive(Debug, Args)]
+#[command(mut_arg("timeout", |arg| arg.default_value("90s").help(TIMEOUT_HELP)))]
+#[non_exhaustive]
+pub struct SwitchArgs {
+    /// The listener, and the time limit.
+    #[command(flatten)]
+    pub server: ServerArgs,
+    /// Name of the mirror
+    #[arg(long, short, value_name = "NAME")]
+    pub mirror: String,
+    /// The topics to switch.
+    #[command(flatten)]
+    pub topics: TopicArgs,
+    /// Only check, and name the producers and groups that are active at the source
+    #[arg(long)]
+    pub dry_run: bool,
+    /// Do not ask for confirmation
+    #[arg(long, short)]
+    pub yes: bool,
+    /// Deny writes at the source by ACL, instead of waiting until its producers have ended
+    #[arg(long)]
+    pub fence: bool,
+    /// Raise the leader epochs of the copies above those of the source, for consumers that keep running
+    #[arg(long)]
+    pub raise_epochs: bool,
+}
+
+/// Switches topics to the destination. True if it is writable, or if a dry run finds no obstacle.
+///
+/// # Errors
+/// See [`OperateError`].
+pub async fn switch(args: &SwitchArgs) -> Result<bool, OperateError> {
+    let (mirror, needs_consent) = (&args.mirror, !args.dry_run && !args.yes);
+    if needs_consent && !io::stdin().is_terminal() {
+        return Err(OperateError::NoConsent);
+    }
+    let mut result = send(args, args.dry_run || needs_consent).await?;
+    if result.id == 0 && !result.topics.is_empty() {
+        write(host::stdout(), &checked(args, &result))?;
+        if let Some(obstacle) = &result.obstacle {
+            let line = format!("mirror {mirror}: the switch is refused: {obstacle}\n");
+            return write(host::stderr(), &line).map(|()| false);
+        }
+        if args.dry_run {
+            let line = format!("mirror {mirror}: ready to switch (dry run, nothing was changed)\n");
+            return write(host::stdout(), &line).map(|()| true);
+        }
+        confirm("\nThe copies become ordinary, writable topics, and their clients must move. Type yes to switch: ")?;
+        result = send(args, false).await?;
+    }
+    if result.id == 0 {
+        let stopped = counted(result.stopped.len(), "topic");
+        let line = format!("mirror {mirror}: nothing to do: {stopped} already switched or stopped\n");
+        write(host::stdout(), &line)?;
+        return Ok(args.dry_run || until_writable(&args.server, mirror, result.stopped).await?);
+    }
+    let line = match (result.was_running, args.dry_run) {
+        (true, true) => "this switch is running (dry run, nothing was changed)".to_owned(),
+        (true, false) => "following the running switch, with the flags of its start".to_owned(),
+        (false, _) => format!("switching {}", counted(result.topics.len(), "topic")),
+    };
+    write(host::stdout(), &format!("mirror {mirror}: {line}\n"))?;
+    Ok(args.dry_run || follow(args, result.id).await?)
+}
+
+/// The topics stand only in the field of the switch. A process that does not know switches therefore stops nothing.
+async fn send(args: &SwitchArgs, dry_run: bool) -> Result<SwitchResult, OperateError> {
+    let selection = Selection::new(&args.topics.topics, args.topics.all);
+    let options = SwitchOptions {
+        names: selection.names.clone(),
+        patterns: selection.patterns.texts().map(Arc::from).collect(),
+        fence: args.fence,
+        raise_epochs: args.raise_epochs,
+        timeout: args.server.timeout,
+    };
+    let request = StopMirrorTopicsRequest {
+        mirror_name: args.mirror.as_str().into(),
+        dry_run,
+        switch: SwitchOptionsFields::of(&options),
+        ..StopMirrorTopicsRequest::default()
+    };
+    let listener = ServerArgs {
+        timeout: CALL_TIMEOUT,
+        ..args.server.clone()
+    };
+    let response = Server::connect(&listener).await?.call(&request).await?;
+    let what = format!("mirror {}", args.mirror);
+    accepted(&what, response.error_code, response.error_message())?;
+    let result = response.switch;
+    if result.id < 0 {
+        return Err(OperateError::Refused {
+            what,
+            code: ErrorCode::UNSUPPORTED_VERSION,
+            message: Some("a process does not know switch; upgrade all processes first".into()),
+        });
+    }
+    if result.id == 0 && result.topics.is_empty() && result.stopped.is_empty() {
+        return Err(OperateError::NoTopic {
+            mirror: args.mirror.clone(),
+            patterns: selection.texts(),
+        });
+    }
+    Ok(result)
+}
+
+/// The topics and the active clients of a dry run.
+fn checked(args: &SwitchArgs, result: &SwitchResult) -> String {
+    let active: String = result.active.iter().flat_map(|line| ["\n  ", &**line]).collect();
+    format!(
+        "mirror {}: {} to switch: {}\nActive at the source:{}\n",
+        args.mirror,
+        counted(result.topics.len(), "topic"),
+        abridged(&result.topics, 20),
+        if active.is_empty() { " nothing" } else { &active }
+    )
+}
+
+/// Reads the record of the switch at any process that responds.
+struct Reader {
+    request: DescribeClusterMirrorsRequest,
+    secured: Secured,
+    /// The listeners to try. The first one is in use.
+    addresses: Vec<Address>,
+    server: Option<Server>,
+}
+
+impl Reader {
+    async fn read(&mut self) -> Result<Option<SwitchValue>, OperateError> {
+        let server = match (self.server.take(), self.addresses.first()) {
+            (Some(server), _) => server,
+            (None, Some(first)) => Server::connect_to(first, &self.secured, READ_TIMEOUT).await?,
+            (None, None) => return Ok(None),
+        };
+        let response = server.describe(&self.request).await?;
+        self.server = Some(server);
+        for address in response.members.iter().map(address_of) {
+            if !self.addresses.contains(&address) {
+                self.addresses.push(address);
+            }
+        }
+        let mirror = response.mirrors.into_iter().next();
+        Ok(mirror.and_then(|mirror| mirror.switch.into_value()))
+    }
+}
+
+/// Prints the steps of a switch until its end. True if the destination is writable.
+async fn follow(args: &SwitchArgs, id: i32) -> Result<bool, OperateError> {
+    let mirror = &args.mirror;
+    let mut reader = Reader {
+        request: DescribeClusterMirrorsRequest {
+            mirror_names: vec![mirror.as_str().into()],
+            only_switch: true,
+            ..DescribeClusterMirrorsRequest::default()
+        },
+        secured: secured(&args.server)?,
+        addresses: vec![args.server.server.clone()],
+        server: None,
+    };
+    let (mut known, mut changed_at) = (SwitchValue::default(), Instant::now());
+    let (mut printed, mut is_lost) = (0, false);
+    let patience = args.server.timeout.saturating_add(PATIENCE);
+    while changed_at.elapsed() < patience {
+        let found = match reader.read().await {
+            Ok(found) => found.unwrap_or_default(),
+            Err(error) => {
+                if !std::mem::replace(&mut is_lost, true) {
+                    let line = format!("{}; reconnecting\n", error.first_line());
+                    write(host::stderr(), &line)?;
+                }
+                reader.addresses.rotate_left(1);
+                sleep(RECONNECT_PAUSE).await;
+                continue;
+            }
+        };
+        is_lost = false;
+        if found.id > id {
+            break;
+        }
+        if found.id == id && found != known {
+            write(host::stdout(), &steps(&found, &known, &mut printed))?;
+            match found.step {
+                SwitchStep::Done => return write(host::stdout(), &done(mirror, &found)).map(|()| true),
+                SwitchStep::GivenUp => return write(host::stderr(), &given_up(mirror, &found)).map(|()| false),
+                _ => (known, changed_at) = (found, Instant::now()),
+            }
+        }
+        sleep(READ_PAUSE).await;
+    }
+    let text = format!(
+        "mirror {mirror}: the outcome of the switch is unknown; its last known step is \"{}\". Do not start clients at the destination.\n\
+         The switch goes on without this command. Check with truemirror describe --mirror {mirror}, or repeat the command.\n",
+        known.step.words(known.options.fence)
+    );
+    write(host::stderr(), &text).map(|()| false)
+}
+
+/// The lines of the steps that are newly complete, and of a new reason for a wait. `printed` counts the printed steps.
+fn steps(found: &SwitchValue, known: &SwitchValue, printed: &mut usize) -> String {
+    let mut text = String::new();
+    if found.step > SwitchStep::Done {
+        return text;
+    }
+    let complete = SwitchStep::ALL.into_iter().take(found.step.index());
+    for step in complete.skip(*printed) {
+        let (words, time) = (step.words(found.options.fence), found.time_of(step));
+        text.push_str(&format!("  {words:<32}{:>8.2} s\n", time.as_secs_f64()));
+    }
+    *printed = found.step.index().max(*printed);
+    if let Some(reason) = found.reason.as_ref().filter(|_| found.reason != known.reason) {
+        text.push_str(&format!("  waiting: {reason}\n"));
+    }
+    text
+}
+
+fn warnings(switch: &SwitchValue) -> String {
+    let lines = switch.warnings.iter();
+    lines.flat_map(|line| ["WARNING: ", &**line, "\n"]).collect()
+}
+
+fn done(mirror: &str, switch: &SwitchValue) -> String {
+    let source = match switch.options.fence {
+        true => "The write fence stays at the source, so that old producers fail. A mirror in the other direction takes it over.",
+        false => "The source still accepts writes, and truemirror does not copy them. Keep its producers stopped.",
+    };
+    format!(
+        "mirror {mirror}: {} switched in {:.2} s; the destination is writable\n{}Start the clients at the destination now.\n{source}\n",
+        counted(switch.topics.len(), "topic"),
+        switch.time().as_secs_f64(),
+        warnings(switch)
+    )
+}
+
+fn given_up(mirror: &str, switch: &SwitchValue) -> String {
+    let was_checked = !switch.time_of(SwitchStep::Quiet).is_zero();
+    let outcome = if was_checked { "was given up" } else { "is refused" };
+    let fence = match was_checked && switch.options.fence && switch.warnings.is_empty() {
+        true => " The write fence is lifted.",
+        false => "",
+    };
+    format!(
+        "mirror {mirror}: the switch {outcome}: {}\n{}Mirroring goes on, and the clients of mirrored topics stay at the source.{fence}\n",
+        switch.reason.as_deref().unwrap_or("no reason is known"),
+        warnings(switch)
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_step_is_printed_once_also_if_the_switch_goes_back() {
+        let (mut printed, known) = (0, SwitchValue::default());
+        for (step, lines) in [
+            (SwitchStep::Check, 0),
+            (SwitchStep::Commits, 3),
+            (SwitchStep::Quiet, 0),
+            (SwitchStep::GivingUp, 0),
+            (SwitchStep::Done, 4),
+        ] {
+            let found = SwitchValue {
+                step,
+                ..SwitchValue::default()
+            };
+            let text = steps(&found, &known, &mut printed);
+            assert_eq!(text.lines().count(), lines, "{step:?}: {text}");
+        }
+    }
+}

@@ -1,0 +1,69 @@
+//! Reads and changes the record of a switch. Must not choose its steps.
+
+use std::sync::Arc;
+
+use tokio::time::Instant;
+
+use super::handle::{Handle, Unavailable};
+use super::model::ReadModel;
+use crate::domain::shard::{Selected, StopOptions};
+use crate::domain::state_topic::switch::{SwitchOptions, SwitchStep, SwitchValue};
+
+impl ReadModel {
+    /// The running or the last switch of a mirror.
+    pub(crate) fn switch(&self, mirror: &Arc<str>) -> Option<Arc<SwitchValue>> {
+        self.mirror(mirror)?.switch
+    }
+}
+
+impl Handle {
+    /// The current record. The response gives the right to decide by it.
+    pub(crate) async fn switch_here(
+        &self,
+        mirror: &Arc<str>,
+    ) -> Result<Option<SwitchValue>, Unavailable> {
+        self.decide(mirror, |draft, mirror| draft.switch(mirror).cloned())
+            .await
+    }
+
+    /// See `Draft::begin_switch`.
+    pub(crate) async fn begin_switch(
+        &self,
+        mirror: &Arc<str>,
+        options: SwitchOptions,
+        is_meant: impl Fn(&Arc<str>) -> bool + Send + 'static,
+        dry_run: bool,
+    ) -> Result<Result<Selected, String>, Unavailable> {
+        self.decide(mirror, move |draft, mirror| {
+            draft.begin_switch(mirror, options, is_meant, dry_run)
+        })
+        .await
+    }
+
+    /// See `Draft::advance_switch`.
+    pub(crate) async fn advance_switch(
+        &self,
+        mirror: &Arc<str>,
+        from: SwitchStep,
+        value: SwitchValue,
+    ) -> Result<bool, Unavailable> {
+        self.decide(mirror, move |draft, mirror| {
+            draft.advance_switch(mirror, from, value)
+        })
+        .await
+    }
+
+    /// See `Draft::stop_switch`. Also false after `until`: a process that was frozen must compare the logs again.
+    pub(crate) async fn stop_switch(
+        &self,
+        mirror: &Arc<str>,
+        (from, value): (SwitchStep, SwitchValue),
+        options: StopOptions,
+        until: Instant,
+    ) -> Result<bool, Unavailable> {
+        self.decide(mirror, move |draft, mirror| {
+            Instant::now() <= until && draft.stop_switch(mirror, from, value, options)
+        })
+        .await
+    }
+}

@@ -1,0 +1,368 @@
+//! The way of a switch to its stop: decides from the ends of both logs when the copy has every record. Must not send requests.
+//!
+//! ```text
+//! Check ──► Quiet ──► Records ──► Commits ──► Compare ──► Stop
+//!             ▲──────────┴───────────────────────┘ an end of the source has moved
+//! ```
+//!
+//! The proof is kept in memory. A new coordinator therefore goes back to `Quiet`, and sets the write fence again.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use super::source_liveness::SILENT;
+use crate::domain::state_topic::switch::{SwitchOptions, SwitchStep};
+use crate::domain::types::TopicPartition;
+
+/// The time for the transactions that are open at the check to end, and for the copy to reach them.
+const CATCH_UP: Duration = Duration::from_secs(5);
+
+/// Without a write fence, the source is quiet when no end has moved for this time.
+const QUIET: Duration = Duration::from_secs(3);
+
+/// The same behind a write fence. A request that was authorized just before the ACL can still be appended.
+const SETTLE: Duration = Duration::from_millis(250);
+
+/// The ends of one partition. All are exclusive.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Ends {
+    /// The last stable offset of the source.
+    pub(crate) stable: i64,
+    /// The log end of the source's leader. It includes records that are not replicated yet.
+    pub(crate) end: i64,
+    /// The high watermark of the destination.
+    pub(crate) copied: i64,
+}
+
+pub(crate) type Logs = BTreeMap<TopicPartition, Ends>;
+
+/// The result of a task.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Event {
+    /// All partitions are MIRRORING and have these ends. The requests were sent at `asked_at`.
+    Read { asked_at: Duration, logs: Logs },
+    /// The rights are there.
+    Allowed,
+    /// Every broker of the source denies writes.
+    Fenced,
+    /// The destination has the last commits.
+    Committed,
+    /// Further topics have joined the switch.
+    Added,
+    /// A retriable error.
+    Waiting(String),
+    /// The source does not respond.
+    Silent(String),
+    /// The switch cannot go on.
+    Obstacle(String),
+}
+
+/// The next task of a switch.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Task {
+    /// Read states and ends now.
+    Read,
+    /// Read them after a pause.
+    ReadLater,
+    CheckRights,
+    Fence,
+    CopyCommits,
+    Stop,
+    GiveUp(String),
+}
+
+/// A switch before its stop. Times count from the start of the switch.
+#[derive(Debug)]
+pub(crate) struct Progress {
+    step: SwitchStep,
+    fence: bool,
+    timeout: Duration,
+    is_fenced: bool,
+    /// The ends that the next ones are compared with, and since when they are known.
+    before: Option<(Duration, Logs)>,
+    heard_at: Duration,
+    reason: Option<String>,
+}
+
+/// The first partition that `fits`, and the number of the others.
+fn first<'l>(
+    logs: &'l Logs,
+    fits: impl Fn(&TopicPartition, &Ends) -> bool,
+) -> Option<(String, &'l Ends)> {
+    let mut found = logs.iter().filter(|(name, ends)| fits(name, ends));
+    let (name, ends) = found.next()?;
+    let names = match found.count() {
+        0 => name.to_string(),
+        more => format!("{name} (and {more} more)"),
+    };
+    Some((names, ends))
+}
+
+fn undecided((names, ends): (String, &Ends)) -> String {
+    format!(
+        "{names} has an open transaction or unreplicated records at the source from offset {}; end the transaction, or wait for its \
+         transaction.timeout.ms",
+        ends.stable
+    )
+}
+
+fn unequal((names, ends): (String, &Ends)) -> String {
+    format!(
+        "the copy of {names} ends at offset {}, the source at {}",
+        ends.copied, ends.end
+    )
+}
+
+impl Progress {
+    /// Begins, or goes on from the recorded step.
+    pub(crate) fn new(recorded: SwitchStep, options: &SwitchOptions, now: Duration) -> Self {
+        Self {
+            step: recorded.min(SwitchStep::Quiet),
+            fence: options.fence,
+            timeout: options.timeout,
+            is_fenced: false,
+            before: None,
+            heard_at: now,
+            reason: None,
+        }
+    }
+
+    pub(crate) fn step(&self) -> SwitchStep {
+        self.step
+    }
+
+    /// Why the step waits.
+    pub(crate) fn reason(&self) -> Option<&str> {
+        self.reason.as_deref()
+    }
+
+    /// The task when the time is over.
+    pub(crate) fn timed_out(&self) -> Task {
+        let reason = self.reason.as_ref().map(|reason| format!(": {reason}"));
+        Task::GiveUp(format!(
+            "the time limit of {:?} has passed at the step \"{}\"{}",
+            self.timeout,
+            self.step.words(self.fence),
+            reason.unwrap_or_default()
+        ))
+    }
+
+    pub(crate) fn on(&mut self, event: Event, now: Duration) -> Task {
+        if !matches!(event, Event::Silent(_)) {
+            self.heard_at = now;
+        }
+        let task = match event {
+            Event::Obstacle(reason) => return Task::GiveUp(reason),
+            Event::Silent(reason) if now.saturating_sub(self.heard_at) >= SILENT => {
+                return Task::GiveUp(reason);
+            }
+            Event::Silent(reason) | Event::Waiting(reason) => {
+                self.step = self.step.min(SwitchStep::Records);
+                self.wait(reason)
+            }
+            Event::Read { asked_at, logs } if self.step == SwitchStep::Check => {
+                self.check(asked_at, &logs, now)
+            }
+            Event::Read { .. } if self.fence && !self.is_fenced => Task::Fence,
+            Event::Read { asked_at, logs } => self.compare(asked_at, logs, now),
+            Event::Allowed => {
+                (self.step, self.before) = (SwitchStep::Quiet, None);
+                if self.fence { Task::Fence } else { Task::Read }
+            }
+            Event::Fenced => {
+                (self.is_fenced, self.before) = (true, None);
+                Task::Read
+            }
+            Event::Added => {
+                self.step = self.step.min(SwitchStep::Quiet);
+                (self.is_fenced, self.before) = (false, None);
+                Task::Read
+            }
+            Event::Committed => {
+                (self.step, self.reason) = (SwitchStep::Compare, None);
+                Task::Read
+            }
+        };
+        match task {
+            Task::GiveUp(_) => task,
+            _ if now >= self.timeout => self.timed_out(),
+            _ => task,
+        }
+    }
+
+    fn wait(&mut self, reason: String) -> Task {
+        self.reason = Some(reason);
+        Task::ReadLater
+    }
+
+    /// A busy source always has young transactions and some lag. So only the records at the start of the check count.
+    fn check(&mut self, asked_at: Duration, logs: &Logs, now: Duration) -> Task {
+        let (since, before) = &*self.before.get_or_insert_with(|| (now, logs.clone()));
+        let is_late = asked_at.saturating_sub(*since) >= CATCH_UP;
+        let goal = |name: &TopicPartition| before.get(name).map_or(0, |ends| ends.end);
+        let open = first(logs, |name, ends| ends.stable < goal(name)).map(undecided);
+        let lags = || {
+            let found = first(logs, |name, ends| ends.copied < goal(name))?;
+            Some(format!("the lag is too large: {}", unequal(found)))
+        };
+        match open.or_else(lags) {
+            Some(reason) if is_late => Task::GiveUp(reason),
+            Some(reason) => self.wait(reason),
+            None => {
+                self.reason = None;
+                Task::CheckRights
+            }
+        }
+    }
+
+    fn compare(&mut self, asked_at: Duration, logs: Logs, now: Duration) -> Task {
+        let (since, before) = &*self.before.get_or_insert_with(|| (now, logs.clone()));
+        let still_for = asked_at.saturating_sub(*since);
+        let has_moved = |name: &TopicPartition, ends: &Ends| {
+            before.get(name).is_none_or(|old| old.end != ends.end)
+        };
+        if let Some((names, _)) = first(&logs, has_moved) {
+            (self.step, self.before) = (SwitchStep::Quiet, Some((now, logs)));
+            let remedy = match self.fence {
+                true => "the write fence does not stop super users",
+                false => "stop its producers, or add --fence",
+            };
+            return self.wait(format!("the source still gets records in {names}; {remedy}"));
+        }
+        if let Some(open) = first(&logs, |_, ends| ends.stable < ends.end) {
+            self.step = SwitchStep::Quiet;
+            return self.wait(undecided(open));
+        }
+        if still_for < if self.fence { SETTLE } else { QUIET } {
+            self.step = SwitchStep::Quiet;
+            return Task::ReadLater;
+        }
+        // The copy may end with the control record of an earlier stop.
+        let differs = |ends: &Ends| !(ends.end..=ends.end.saturating_add(1)).contains(&ends.copied);
+        if let Some(found) = first(&logs, |_, ends| differs(ends)) {
+            self.step = SwitchStep::Records;
+            return self.wait(unequal(found));
+        }
+        if self.step == SwitchStep::Compare {
+            return Task::Stop;
+        }
+        if self.step == SwitchStep::Quiet {
+            self.reason = None;
+        }
+        self.step = SwitchStep::Commits;
+        Task::CopyCommits
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use SwitchStep::{Check, Commits, Compare, Quiet, Records};
+
+    const fn ms(millis: u64) -> Duration {
+        Duration::from_millis(millis)
+    }
+
+    fn progress(step: SwitchStep, fence: bool) -> Progress {
+        let options = SwitchOptions {
+            fence,
+            timeout: ms(60_000),
+            ..SwitchOptions::default()
+        };
+        Progress::new(step, &options, Duration::ZERO)
+    }
+
+    /// Reads the last stable offset, the log end and the end of the copy.
+    fn read(progress: &mut Progress, at: u64, [stable, end, copied]: [i64; 3]) -> Task {
+        let ends = Ends {
+            stable,
+            end,
+            copied,
+        };
+        let logs = [(TopicPartition::new("t", 0), ends)].into();
+        let asked_at = ms(at);
+        progress.on(Event::Read { asked_at, logs }, asked_at)
+    }
+
+    fn gives_up(task: &Task, words: &str) -> bool {
+        matches!(task, Task::GiveUp(reason) if reason.contains(words))
+    }
+
+    /// A fenced switch that has copied the commits at the end 10.
+    fn at_compare() -> Progress {
+        let mut switch = progress(Quiet, true);
+        assert_eq!(read(&mut switch, 0, [10; 3]), Task::Fence);
+        assert_eq!(switch.on(Event::Fenced, ms(0)), Task::Read);
+        assert_eq!(read(&mut switch, 0, [10; 3]), Task::ReadLater);
+        assert_eq!(read(&mut switch, 250, [10; 3]), Task::CopyCommits);
+        assert_eq!(switch.on(Event::Committed, ms(300)), Task::Read);
+        switch
+    }
+
+    #[test]
+    fn the_check_waits_only_for_the_records_at_its_start() {
+        for (ends, refusal) in [
+            ([10, 99, 10], None),
+            ([5, 99, 5], Some("open transaction")),
+            ([99, 99, 9], Some("the lag is too large")),
+        ] {
+            let mut switch = progress(Check, false);
+            assert_eq!(read(&mut switch, 0, [5, 10, 5]), Task::ReadLater);
+            let task = read(&mut switch, 5_000, ends);
+            match refusal {
+                None => assert_eq!(task, Task::CheckRights),
+                Some(words) => assert!(gives_up(&task, words), "{task:?}"),
+            }
+        }
+    }
+
+    #[test]
+    fn only_equal_ends_that_have_not_moved_lead_to_the_stop() {
+        for (ends, task, step) in [
+            ([10, 10, 10], Task::Stop, Compare),
+            // The control record of an earlier stop.
+            ([10, 10, 11], Task::Stop, Compare),
+            ([10, 10, 12], Task::ReadLater, Records),
+            ([10, 10, 9], Task::ReadLater, Records),
+            // A record that only the leader has.
+            ([10, 11, 10], Task::ReadLater, Quiet),
+            // A late record or a marker, already copied: groups may have read it.
+            ([11, 11, 11], Task::ReadLater, Quiet),
+            ([9, 10, 10], Task::ReadLater, Quiet),
+        ] {
+            let mut switch = at_compare();
+            let found = read(&mut switch, 400, ends);
+            assert_eq!((found, switch.step()), (task, step), "{ends:?}");
+        }
+    }
+
+    #[test]
+    fn without_a_fence_the_source_must_be_quiet_for_seconds() {
+        let mut switch = progress(Compare, false);
+        for (at, end) in [(0, 1), (2_000, 2), (4_999, 2)] {
+            assert_eq!(read(&mut switch, at, [end; 3]), Task::ReadLater);
+        }
+        assert_eq!(read(&mut switch, 5_000, [2; 3]), Task::CopyCommits);
+        assert_eq!(switch.step(), Commits);
+        let task = read(&mut switch, 60_000, [3; 3]);
+        assert!(gives_up(&task, "still gets records in t-0"), "{task:?}");
+    }
+
+    #[test]
+    fn a_new_topic_is_fenced_and_an_error_repeats_the_commits() {
+        let mut switch = at_compare();
+        switch.on(Event::Added, ms(400));
+        assert_eq!(read(&mut switch, 500, [10; 3]), Task::Fence);
+        let mut switch = at_compare();
+        switch.on(Event::Waiting("election".into()), ms(400));
+        assert_eq!(read(&mut switch, 500, [10; 3]), Task::CopyCommits);
+    }
+
+    #[test]
+    fn a_silent_source_ends_the_switch() {
+        let mut switch = at_compare();
+        let mut silent = |at| switch.on(Event::Silent("silent".into()), ms(at));
+        assert_eq!(silent(10_000), Task::ReadLater);
+        assert!(gives_up(&silent(10_300), "silent"));
+    }
+}

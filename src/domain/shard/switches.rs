@@ -1,0 +1,204 @@
+//! Records a switch: its start, its steps, and its stop. Must not decide when a step is complete.
+
+use std::sync::Arc;
+
+use super::{Draft, StopOptions};
+use crate::domain::state_topic::state::DesiredState;
+use crate::domain::state_topic::switch::{SwitchOptions, SwitchStep, SwitchValue};
+use crate::domain::state_topic::values::TopicValue;
+
+/// The record of a switch has the names of its topics, and must fit into a batch of the state topic.
+const NAME_BYTES: usize = 200_000;
+
+/// The topics that a request for a switch selects.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(crate) struct Selected {
+    /// The switch to follow; 0 if none runs or begins.
+    pub(crate) id: i32,
+    pub(crate) was_running: bool,
+    /// The topics to switch, sorted.
+    pub(crate) topics: Vec<Arc<str>>,
+    /// The topics that were stopped before.
+    pub(crate) stopped: Vec<Arc<str>>,
+}
+
+impl Draft<'_> {
+    /// The running or the last switch of a mirror.
+    pub(crate) fn switch(&self, mirror: &Arc<str>) -> Option<&SwitchValue> {
+        self.mirror(mirror)?.switch.as_deref()
+    }
+
+    /// Begins a switch of the topics that are meant, or finds the switch that has them. A mirror runs one switch at a time.
+    pub(crate) fn begin_switch(
+        &mut self,
+        mirror: &Arc<str>,
+        options: SwitchOptions,
+        is_meant: impl Fn(&Arc<str>) -> bool,
+        dry_run: bool,
+    ) -> Result<Selected, String> {
+        let mut named = options.names.iter();
+        if let Some(name) = named.find(|name| self.topic(mirror, name).is_none()) {
+            return Err(format!("topic {name} is not part of this mirror"));
+        }
+        let mut selected = Selected::default();
+        for (name, _) in self.shard.topics_of(mirror) {
+            match self.topic(mirror, name).filter(|_| is_meant(name)) {
+                Some(topic) if topic.desired == DesiredState::Stopped => {
+                    selected.stopped.push(Arc::clone(name));
+                }
+                Some(_) => selected.topics.push(Arc::clone(name)),
+                None => {}
+            }
+        }
+        let last = self.switch(mirror);
+        if let Some(running) = last.filter(|last| !last.step.is_over()) {
+            let theirs = &running.options;
+            if (&theirs.names, &theirs.patterns) != (&options.names, &options.patterns) {
+                return Err(
+                    "a switch of other topics runs; wait for its end, which truemirror describe shows".to_owned(),
+                );
+            }
+            (selected.id, selected.was_running) = (running.id, true);
+            return Ok(selected);
+        }
+        let names = selected.topics.iter().map(|name| name.len());
+        if names.sum::<usize>() > NAME_BYTES {
+            return Err("too many topics for one switch; switch them in parts with --topics".to_owned());
+        }
+        if !dry_run && !selected.topics.is_empty() {
+            selected.id = last.map_or(0, |last| last.id).saturating_add(1);
+            let value = SwitchValue {
+                id: selected.id,
+                options,
+                topics: selected.topics.clone(),
+                ..SwitchValue::default()
+            };
+            self.put_switch(mirror, value);
+        }
+        Ok(selected)
+    }
+
+    /// Writes the record of a switch that is still at the step `from`. False if it is not.
+    pub(crate) fn advance_switch(
+        &mut self,
+        mirror: &Arc<str>,
+        from: SwitchStep,
+        value: SwitchValue,
+    ) -> bool {
+        let known = self.switch(mirror);
+        let is_current = known.is_some_and(|known| (known.id, known.step) == (value.id, from));
+        if is_current {
+            self.put_switch(mirror, value);
+        }
+        is_current
+    }
+
+    /// Stops all topics of a switch that is still at the step `from`. False if it is not, or if a topic is not mirrored any more.
+    ///
+    /// The record of the switch comes first: it is the decision. If only a part of the records reaches the log, the next coordinator
+    /// repeats the call from [`SwitchStep::Stop`].
+    pub(crate) fn stop_switch(
+        &mut self,
+        mirror: &Arc<str>,
+        from: SwitchStep,
+        mut value: SwitchValue,
+        options: StopOptions,
+    ) -> bool {
+        let is_copied = |name| self.topic(mirror, name).is_some_and(TopicValue::is_copied);
+        let may_stop = from == SwitchStep::Stop
+            || (from < SwitchStep::Stop && value.topics.iter().all(is_copied));
+        let topics = value.topics.clone();
+        value.step = SwitchStep::Stop;
+        if !may_stop || !self.advance_switch(mirror, from, value) {
+            return false;
+        }
+        for topic in &topics {
+            // Only a topic without a record is refused. It has nothing to stop.
+            self.stop_topic(mirror, topic, None, options).ok();
+        }
+        true
+    }
+
+    fn put_switch(&mut self, mirror: &Arc<str>, value: SwitchValue) {
+        if let Some(mut known) = self.mirror(mirror).cloned() {
+            known.switch = Some(Arc::new(value));
+            self.put_mirror(mirror, known);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::domain::shard::{Shard, TopicChange};
+    use crate::domain::state_topic::values::StateKey;
+
+    const STOP: StopOptions = StopOptions {
+        seen_offset: None,
+        dry_run: false,
+        is_for_all: true,
+        raise_epochs: false,
+    };
+
+    /// A mirror whose topics a and b are in a switch.
+    fn switching() -> (Shard, Arc<str>, SwitchValue) {
+        let (mut shard, m) = (Shard::default(), Arc::from("m"));
+        for begins in [false, true] {
+            let mut draft = Draft::new(&shard);
+            draft.remember_mirror(&m, &"source".into(), false, 1);
+            draft.begin_topic(&m, &"a".into());
+            draft.begin_topic(&m, &"b".into());
+            let begun = draft.begin_switch(&m, SwitchOptions::default(), |_| true, !begins);
+            assert_eq!(begun.unwrap().id, i32::from(begins));
+            for (offset, record) in (0..).zip(draft.into_records()) {
+                shard.apply(offset, record);
+            }
+        }
+        let value = Draft::new(&shard).switch(&m).unwrap().clone();
+        (shard, m, value)
+    }
+
+    #[test]
+    fn the_same_request_follows_a_running_switch_and_another_is_refused() {
+        let (shard, m, _) = switching();
+        let mut draft = Draft::new(&shard);
+        let same = draft.begin_switch(&m, SwitchOptions::default(), |_| true, false);
+        assert!(same.is_ok_and(|same| same.was_running && same.id == 1));
+        let other = SwitchOptions {
+            names: vec!["a".into()],
+            ..SwitchOptions::default()
+        };
+        assert!(draft.begin_switch(&m, other, |_| true, false).is_err());
+        assert!(draft.into_records().is_empty());
+    }
+
+    #[test]
+    fn a_switch_is_stopped_or_given_up_and_never_both() {
+        let (shard, m, value) = switching();
+        let giving_up = SwitchValue {
+            step: SwitchStep::GivingUp,
+            ..value.clone()
+        };
+        let mut draft = Draft::new(&shard);
+        assert!(draft.advance_switch(&m, value.step, giving_up.clone()));
+        assert!(!draft.stop_switch(&m, value.step, value.clone(), STOP));
+
+        let mut draft = Draft::new(&shard);
+        assert!(draft.stop_switch(&m, value.step, value.clone(), STOP));
+        assert!(!draft.advance_switch(&m, value.step, giving_up));
+        let records = draft.into_records();
+        assert!(matches!(records[0].key, StateKey::Mirror { .. }));
+        assert_eq!(records.len(), 3);
+    }
+
+    #[test]
+    fn a_pause_or_a_stop_of_one_topic_keeps_the_switch_from_stopping_any() {
+        for change in [TopicChange::Pause, TopicChange::Stop] {
+            let (shard, m, value) = switching();
+            let mut draft = Draft::new(&shard);
+            draft.change_topic(&m, &"b".into(), change, None).unwrap();
+            assert!(!draft.stop_switch(&m, value.step, value, STOP));
+            assert_eq!(draft.into_records().len(), 1);
+        }
+    }
+}

@@ -1,0 +1,31 @@
+//! Requests the last commits of a switch from the loop that syncs groups. Must not send a request.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use tokio::sync::{mpsc, oneshot};
+
+use crate::sync::jobs::RoundError;
+
+/// The topics of a switch, and the sender of the result.
+pub(crate) type SwitchRound = (BTreeSet<Arc<str>>, oneshot::Sender<Result<u64, RoundError>>);
+
+/// Requests rounds that succeed only if every commit has arrived.
+#[derive(Clone, Debug)]
+pub(crate) struct SwitchRounds(mpsc::Sender<SwitchRound>);
+
+impl SwitchRounds {
+    pub(crate) fn channel() -> (Self, mpsc::Receiver<SwitchRound>) {
+        let (sender, receiver) = mpsc::channel(1);
+        (Self(sender), receiver)
+    }
+
+    /// Returns the number of groups that were left alone, because they have members at the destination. The caller sets the time limit.
+    pub(crate) async fn copy(&self, topics: BTreeSet<Arc<str>>) -> Result<u64, RoundError> {
+        let (done, result) = oneshot::channel();
+        // If the loop has ended, `done` is dropped.
+        self.0.send((topics, done)).await.ok();
+        let ended = |_| Err(RoundError::Passing("the mirror ends".to_owned()));
+        result.await.unwrap_or_else(ended)
+    }
+}

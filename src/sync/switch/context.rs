@@ -1,0 +1,57 @@
+//! The parts of a mirror that a switch needs, and its requests about rights and commits. Must not decide the next step.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use crate::domain::error_chain::chain;
+use crate::domain::failover::switch::Event;
+use crate::sync::configs::ConfigSync;
+use crate::sync::context::MirrorContext;
+use crate::sync::groups::SwitchRounds;
+use crate::sync::jobs::RoundError;
+use crate::sync::listing::Lister;
+use crate::sync::write_fence::WriteFence;
+
+/// Switches the topics of one mirror. Cheap to clone.
+#[derive(Clone)]
+pub(crate) struct Switcher {
+    pub(crate) lister: Lister,
+    pub(crate) configs: ConfigSync,
+    /// Absent if groups are not synced.
+    pub(crate) groups: Option<SwitchRounds>,
+    pub(crate) fence: WriteFence,
+}
+
+impl Switcher {
+    pub(super) fn context(&self) -> &MirrorContext {
+        &self.lister.context
+    }
+
+    /// Checks the rights for the write fence and for the commits. The round of groups is one that the mirror makes anyway.
+    pub(super) async fn check_rights(&self, topics: &[Arc<str>], fence: bool) -> Event {
+        if fence && let Err(error) = self.fence.check(topics).await {
+            return Event::Obstacle(chain(&error).to_string());
+        }
+        match self.copy_commits(topics).await {
+            Err(obstacle @ Event::Obstacle(_)) => obstacle,
+            Ok(_) | Err(_) => Event::Allowed,
+        }
+    }
+
+    /// Returns the number of groups that were left alone, because they have members at the destination.
+    pub(super) async fn copy_commits(&self, topics: &[Arc<str>]) -> Result<u64, Event> {
+        let Some(groups) = &self.groups else {
+            return Ok(0);
+        };
+        let topics: BTreeSet<_> = topics.iter().cloned().collect();
+        groups.copy(topics).await.map_err(|error| match error {
+            RoundError::Unreached(what) => {
+                Event::Waiting(format!("a broker does not respond about {what}"))
+            }
+            RoundError::Passing(reason) => Event::Waiting(reason),
+            RoundError::Failed(reason) | RoundError::Said(reason) => {
+                Event::Obstacle(format!("the commits of groups cannot be copied: {reason}"))
+            }
+        })
+    }
+}
