@@ -55,6 +55,7 @@
 //! | A stop copies new partitions first | `domain/failover/additions.rs` |
 //! | A stop raises the leader epochs | `domain/failover/epochs.rs`; `sync/epochs` holds the elections |
 //! | Producers write to the source after a stop | `sync/source_watch`; `domain/failover/forgotten_producers.rs` decides |
+//! | A switch proves that the copy is complete | `domain/failover/switch.rs`; `sync/switch` does its steps, `domain/shard/switches.rs` records them |
 //! | A topic is created | `sync/topics/create.rs` |
 //! | A group offset is committed | `sync/groups/commit.rs`; `sync/groups/inherited.rs` moves groups back after a truncation |
 //! | The commits at the destination that are truemirror's own | `domain/groups/own_commits.rs` |

@@ -44,6 +44,7 @@ fn main() -> ExitCode {
         Command::Pause(args) => operate(operate::pause(&args)),
         Command::Resume(args) => operate(operate::resume_with(&args, flags.removal)),
         Command::Stop(args) => operate(operate::stop(&args)),
+        Command::Switch(args) => operate(operate::switch(&args)),
         Command::Recover(args) => operate(operate::recover_with(&args, flags.removal)),
         Command::Delete(args) => operate(operate::delete(&args)),
         Command::User(args) => user(&args),

@@ -34,11 +34,12 @@ use crate::server::ConfiguredMirror;
 use crate::sync::configs::ConfigSync;
 use crate::sync::context::MirrorContext;
 use crate::sync::forecast::Forecaster;
-use crate::sync::groups::{self, LastRound};
+use crate::sync::groups::{self, LastRound, SwitchRounds};
 use crate::sync::jobs::Jobs;
 use crate::sync::listing::Lister;
 use crate::sync::read_only::{self, ReadOnly};
 use crate::sync::removals::Previews;
+use crate::sync::switch::Switcher;
 use crate::sync::topics::{self, TopicsOptions};
 use crate::sync::write_fence::WriteFence;
 use crate::sync::{acls, epochs, group_configs, quotas, source_watch};
@@ -346,7 +347,15 @@ impl Mirrors {
         };
         let takeover = config.destination.takeover.as_ref();
         let takeover = takeover.map(|table| Takeover::new(destination.clone(), table, connection));
+        let (switch_rounds, for_switches) = SwitchRounds::channel();
+        let switcher = Switcher {
+            lister: lister.clone(),
+            configs: configs.clone(),
+            groups: mirror.groups.sync.then_some(switch_rounds),
+            fence: write_fence.clone(),
+        };
         let view = MirrorView {
+            switcher: switcher.clone(),
             previews: Previews {
                 context: context.clone(),
                 settings: Arc::new(Settings::of(mirror, connection.request_timeout)),
@@ -390,7 +399,9 @@ impl Mirrors {
         let mut sync_jobs: Vec<BoxFuture<'static, ()>> = Vec::new();
         let (filter, interval) = (&mirror.groups.filter, mirror.groups.interval);
         if let Some(last_rounds) = last_rounds {
-            let syncing = groups::run(context.clone(), filter.clone(), interval, last_rounds);
+            let requests = (last_rounds, for_switches);
+            let syncing =
+                groups::run_with(context.clone(), Some(filter.clone()), interval, requests);
             sync_jobs.push(Box::pin(syncing));
             let copying = group_configs::run(context.clone(), filter.clone(), interval);
             sync_jobs.push(Box::pin(copying));
@@ -401,6 +412,7 @@ impl Mirrors {
             )));
         }
         sync_jobs.push(Box::pin(configs.run()));
+        sync_jobs.push(Box::pin(switcher.run()));
         sync_jobs.push(Box::pin(epochs::run(context.clone())));
         // Runs also with read_only = "detect", to remove ACLs of an earlier configuration.
         sync_jobs.push(Box::pin(read_only::run(read_only)));

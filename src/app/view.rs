@@ -15,6 +15,7 @@ use crate::domain::address::Address;
 use crate::domain::error_chain::chain;
 use crate::domain::failover::additions::Listing;
 use crate::domain::state_topic::state::PartitionState;
+use crate::domain::state_topic::switch::SwitchOptions;
 use crate::domain::state_topic::values::{LateWrites, TopicValue};
 use crate::domain::status::{
     GroupStatus, HeldTopic, MemberStatus, MirrorStatus, PartitionStatus, RecordedMirror,
@@ -37,10 +38,12 @@ use crate::sync::forecast::Forecaster;
 use crate::sync::jobs::Jobs;
 use crate::sync::listing::Lister;
 use crate::sync::removals::Previews;
+use crate::sync::switch::Switcher;
 use crate::sync::write_fence::WriteFence;
 use crate::wire::mirror_rpc::{
     DescribeClusterMirrorsRequest, EpochForecast, MirrorRemovals, RemovalQuery,
 };
+use crate::wire::switch_record::SwitchResult;
 
 /// Time limit for the connection to another process, and for its response. The status page waits meanwhile.
 const PEER_TIMEOUT: Duration = Duration::from_secs(3);
@@ -60,6 +63,7 @@ pub(super) struct MirrorView {
     pub(super) configs: ConfigSync,
     pub(super) write_fence: WriteFence,
     pub(super) previews: Previews,
+    pub(super) switcher: Switcher,
 }
 
 impl MirrorView {
@@ -92,6 +96,16 @@ impl Sources for MirrorViews {
     fn epochs(&self, mirror: &str) -> Option<BoxFuture<'static, EpochForecast>> {
         let context = self.of(mirror)?.lister.context;
         Some(async move { epochs::forecast(&context).await }.boxed())
+    }
+
+    fn check_switch(
+        &self,
+        mirror: &str,
+        options: SwitchOptions,
+        result: SwitchResult,
+    ) -> Option<BoxFuture<'static, SwitchResult>> {
+        let switcher = self.of(mirror)?.switcher;
+        Some(async move { Box::pin(switcher.dry_run(options, result)).await }.boxed())
     }
 
     fn removals(&self, query: RemovalQuery) -> Option<BoxFuture<'static, MirrorRemovals>> {
@@ -262,6 +276,7 @@ impl View {
                         delay_stops(&mut shown, &model.last_rounds(name));
                         shown.pair = view.states.pairing(name).map(|pairing| pairing.status());
                         shown.jobs = mirror.jobs.view();
+                        shown.switch = model.switch(name).and_then(|switch| switch.words());
                         shown.write_fence = mirror.write_fence.notice();
                         shown.group_repeats = mirror.jobs.repeats();
                         shown.stop_estimate_seconds =

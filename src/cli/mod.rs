@@ -177,6 +177,15 @@ pub enum Command {
     /// With --dry-run the command changes nothing. It shows what a failover would lose if the source died now.
     #[command(visible_aliases = ["promote", "failover"], after_help = STOP_HELP)]
     Stop(operate::StopArgs),
+    /// Fail over as planned, without the loss of a record
+    ///
+    /// Checks the mirror, waits until the source is quiet or denies writes there (--fence), copies the last records and commits,
+    /// compares the ends of both logs, and only then stops the topics. Ends with 0 when the destination is writable. If the source
+    /// goes silent or --timeout passes before the stop, the switch is given up and mirroring goes on.
+    ///
+    /// The switch runs in the daemon. If you interrupt the command, repeat it to follow the switch again.
+    #[command(after_help = SWITCH_HELP)]
+    Switch(operate::SwitchArgs),
     /// Retry FAILED partitions now
     ///
     /// Also retries partitions that wait for an operator, and acknowledges gaps and missed deletions. Remove the cause first:
@@ -304,6 +313,12 @@ Examples:
   truemirror failover --mirror eu-to-us --all --dry-run --max-loss 1000 --max-lag 30s     # for schedulers
   truemirror stop --mirror eu-to-us --topics orders
   truemirror promote --mirror eu-to-us --all --yes                # for scripts";
+
+const SWITCH_HELP: &str = "\
+Examples:
+  truemirror switch --mirror eu-to-us --all --dry-run     # checks, and names the active clients
+  truemirror switch --mirror eu-to-us --all
+  truemirror switch --mirror eu-to-us --all --fence --yes";
 
 const RECOVER_HELP: &str = "\
 Example:

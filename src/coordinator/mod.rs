@@ -37,6 +37,7 @@ mod pairing;
 mod partitions;
 mod sharing;
 mod source_watch;
+mod switches;
 mod tail;
 mod topic;
 mod turns;

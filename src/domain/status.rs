@@ -137,6 +137,8 @@ pub struct MirrorStatus {
     pub group_repeats: Option<i64>,
     /// The estimated seconds of a stop of all topics while the source is silent.
     pub stop_estimate_seconds: Option<f64>,
+    /// The running switch, in words.
+    pub switch: Option<String>,
     /// The partitions that other processes have.
     pub elsewhere: Vec<RecordedPartition>,
 }

@@ -68,6 +68,8 @@ struct MirrorJson<'s> {
     write_fence: Option<&'s str>,
     group_repeated_records: Option<i64>,
     stop_estimate_seconds: Option<f64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    switch: Option<&'s str>,
     held_topics: Vec<HeldTopicJson<'s>>,
     writes_after_stop: Vec<LateWritesJson<'s>>,
     partitions: Vec<PartitionJson<'s>>,
@@ -248,6 +250,7 @@ fn mirror<'s>(mirror: &'s MirrorStatus, recorded: Option<&'s RecordedMirror>) ->
         write_fence: mirror.write_fence.as_deref(),
         group_repeated_records: mirror.group_repeats,
         stop_estimate_seconds: mirror.stop_estimate_seconds,
+        switch: mirror.switch.as_deref(),
         held_topics: recorded
             .into_iter()
             .flat_map(|mirror| &mirror.held)

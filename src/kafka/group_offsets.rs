@@ -104,6 +104,8 @@ pub struct BrokerGroups {
     pub others: usize,
     /// The number of wanted groups with an open transactional commit. Their offsets are those of their finished commits.
     pub unstable: u64,
+    /// The names of these groups.
+    pub open: Vec<Arc<str>>,
 }
 
 /// Asks a broker for its groups, and for the committed offsets of those that are `wanted`.
@@ -140,6 +142,7 @@ pub async fn read_groups(
     response.unstable = u64::try_from(unstable.len()).unwrap_or(u64::MAX);
     let rest = read_offsets(connection, &unstable, &response.shares, timeout).await?;
     response.offsets.extend(rest);
+    response.open = unstable;
     Ok(response)
 }
 

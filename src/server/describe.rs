@@ -16,6 +16,7 @@ use crate::wire::mirror_rpc::{
     DescribeClusterMirrorsRequest, DescribedMirror, DescribedMirrorJob, DescribedMirrorPartition,
     DescribedMirrorTopic, HeldConfig,
 };
+use crate::wire::switch_record::SwitchFields;
 
 const UNSELECTED: &str = "mirror.topics does not select the topic, so nothing is copied and the copy stays read-only; select it \
                           again, or stop it";
@@ -25,6 +26,15 @@ const ADDING: &str = "the stop first copies this new topic of the source";
 impl MirrorService {
     pub(super) fn describe(&self, request: &DescribeClusterMirrorsRequest) -> Vec<DescribedMirror> {
         let model = self.states.model();
+        if request.only_switch {
+            let names: BTreeSet<_> = request.mirror_names.iter().collect();
+            let switches = names.into_iter().map(|name| DescribedMirror {
+                mirror_name: Arc::clone(name),
+                switch: SwitchFields::of(model.switch(name).as_deref()),
+                ..DescribedMirror::default()
+            });
+            return switches.collect();
+        }
         let status = (self.status)();
         let mut names: BTreeSet<Arc<str>> = model.mirrors().into_keys().collect();
         names.extend((self.mirrors)().into_iter().map(|mirror| mirror.name));
@@ -95,7 +105,9 @@ impl MirrorService {
             });
         }
         let remembered = model.mirror(&name);
+        let switch = model.switch(&name).filter(|switch| !switch.step.is_over());
         DescribedMirror {
+            switch: SwitchFields::of(switch.as_deref()),
             topics: topics
                 .into_iter()
                 .map(|(name, partitions)| DescribedMirrorTopic {

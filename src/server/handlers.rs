@@ -29,6 +29,7 @@ use crate::wire::mirror_rpc::{
     StopMirrorTopicsResponse, WriteMirrorStatesRequest, WriteMirrorStatesResponse,
     WriteMirrorStatesTopicResult,
 };
+use crate::wire::switch_record::SwitchOptionsFields;
 
 /// True if a record may contain these names, and a partition may have this index.
 fn is_valid(mirror: &str, topic: &str, index: i32) -> bool {
@@ -53,7 +54,16 @@ impl Service for MirrorService {
     ) -> StopMirrorTopicsResponse {
         match self.forward(&request).await {
             Some(response) => response,
-            None => topic_response(self.stop(request).await),
+            None if request.switch == SwitchOptionsFields::default() => {
+                topic_response(self.stop(request).await)
+            }
+            None => match self.switch(request).await {
+                Ok(switch) => StopMirrorTopicsResponse {
+                    switch,
+                    ..StopMirrorTopicsResponse::default()
+                },
+                Err((code, message)) => StopMirrorTopicsResponse::refused(code, message),
+            },
         }
     }
 
@@ -269,33 +279,30 @@ impl Service for MirrorService {
         request: WriteMirrorStatesRequest,
     ) -> WriteMirrorStatesResponse {
         let (mirror, generation) = (request.mirror_name, generation_of(&request.incarnation));
-        let mut topics = Vec::new();
-        for topic in request.topics {
-            let name = topic.name;
-            let writes: Option<Vec<_>> = topic
-                .partitions
-                .iter()
-                .map(|partition| {
-                    let index = partition.partition_index;
-                    let valid = is_valid(&mirror, &name, index);
-                    let write = write_of(partition).filter(|_| valid)?;
-                    Some((MirrorPartition::new(&mirror, &name, index), write))
-                })
-                .collect();
-            let Some(writes) = writes else {
-                return malformed();
-            };
-            let responses = self.states.write_here_as(generation, writes).await;
-            topics.push(WriteMirrorStatesTopicResult {
-                partitions: topic
-                    .partitions
-                    .iter()
-                    .zip(responses)
+        let mut writes = Vec::new();
+        for topic in &request.topics {
+            for partition in &topic.partitions {
+                let index = partition.partition_index;
+                let valid = is_valid(&mirror, &topic.name, index);
+                let Some(write) = write_of(partition).filter(|_| valid) else {
+                    return malformed();
+                };
+                writes.push((MirrorPartition::new(&mirror, &topic.name, index), write));
+            }
+        }
+        // All topics at once: each call waits for an append.
+        let responses = self.states.write_here_as(generation, writes).await;
+        let mut responses = responses.into_iter();
+        let topics = request.topics.into_iter().map(|topic| {
+            let results = topic.partitions.iter().zip(responses.by_ref());
+            WriteMirrorStatesTopicResult {
+                partitions: results
                     .map(|(partition, response)| write_result(partition.partition_index, response))
                     .collect(),
-                name,
-            });
-        }
+                name: topic.name,
+            }
+        });
+        let topics = topics.collect();
         WriteMirrorStatesResponse {
             topics,
             ..WriteMirrorStatesResponse::default()

@@ -10,8 +10,10 @@ use super::forecast::Forecasts;
 use crate::config::NameFilter;
 use crate::coordinator::Handle;
 use crate::domain::failover::additions::Listing;
+use crate::domain::state_topic::switch::SwitchOptions;
 use crate::domain::status::Status;
 use crate::wire::mirror_rpc::{EpochForecast, MirrorMember, MirrorRemovals, RemovalQuery};
+use crate::wire::switch_record::SwitchResult;
 
 /// The sources of this process's mirrors.
 pub(crate) trait Sources: Send + Sync {
@@ -23,6 +25,14 @@ pub(crate) trait Sources: Send + Sync {
 
     /// Forecasts a stop that raises the leader epochs; `None` if this process does not have the mirror.
     fn epochs(&self, mirror: &str) -> Option<BoxFuture<'static, EpochForecast>>;
+
+    /// Completes the result of a switch's dry run, within seconds; `None` if this process does not have the mirror.
+    fn check_switch(
+        &self,
+        mirror: &str,
+        options: SwitchOptions,
+        result: SwitchResult,
+    ) -> Option<BoxFuture<'static, SwitchResult>>;
 
     /// Previews the records that a command would remove; `None` if this process does not have the mirror.
     fn removals(&self, query: RemovalQuery) -> Option<BoxFuture<'static, MirrorRemovals>>;

@@ -18,6 +18,7 @@ mod mirror_service;
 mod paired_start;
 mod service;
 mod stop;
+mod switch;
 
 use std::sync::Arc;
 use std::time::Duration;

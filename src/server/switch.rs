@@ -28,7 +28,8 @@ impl MirrorService {
         // Only a process that has the mirror in its configuration can run the switch.
         let sources = self.configured(&mirror).and(self.sources.as_ref());
         let sources = sources.ok_or_else(|| refused(&Refusal::UnknownMirror))?;
-        let is_meant = move |name: &Arc<str>| names.binary_search(name).is_ok() || patterns.matches(name);
+        let is_meant =
+            move |name: &Arc<str>| names.binary_search(name).is_ok() || patterns.matches(name);
         let begun = (self.states).begin_switch(&mirror, options.clone(), is_meant, dry_run);
         let selected = begun.await.map_err(unavailable)?;
         let selected = selected.map_err(|reason| refused(&Refusal::Elsewhere(reason.into())))?;
@@ -43,6 +44,8 @@ impl MirrorService {
             return Ok(result);
         }
         let checked = sources.check_switch(&mirror, options, result);
-        Ok(checked.ok_or_else(|| refused(&Refusal::UnknownMirror))?.await)
+        Ok(checked
+            .ok_or_else(|| refused(&Refusal::UnknownMirror))?
+            .await)
     }
 }

@@ -19,6 +19,7 @@ mod rounds;
 mod source_topics;
 pub(crate) mod source_watch;
 mod super_user;
+pub(crate) mod switch;
 pub mod topics;
 mod unmatched;
 pub(crate) mod write_fence;

@@ -19,6 +19,7 @@ use crate::wire::mirror_rpc::{
     PauseMirrorTopicsRequest, RecoverMirrorTopicsRequest, ResumeMirrorTopicsRequest,
     StartMirrorTopic, StartMirrorTopicsRequest, StopMirrorTopicsRequest,
 };
+use crate::wire::switch_record::SwitchOptionsFields;
 
 /// A change of mirrored topics.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -161,7 +162,8 @@ impl TopicCommand<'_> {
             Change::Resume => call!(ResumeMirrorTopicsRequest: topics, state_validation_offset),
             Change::Stop => {
                 let raise_epochs = self.raise_epochs;
-                call!(StopMirrorTopicsRequest: topics, state_validation_offset, patterns, raise_epochs)
+                let switch = SwitchOptionsFields::default();
+                call!(StopMirrorTopicsRequest: topics, state_validation_offset, patterns, switch, raise_epochs)
             }
             Change::Recover => {
                 let forwarded = false;

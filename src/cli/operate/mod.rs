@@ -13,7 +13,9 @@ mod removals;
 mod server;
 mod show;
 mod stop;
+mod switch;
 mod topics;
+mod writable;
 
 use std::io::{self, IsTerminal};
 use std::time::Duration;
@@ -27,6 +29,7 @@ pub use self::forecast::LimitArgs;
 use self::members::{find, gather};
 pub use self::server::{OperateError, ServerArgs};
 use self::server::{Server, accepted};
+pub use self::switch::{SwitchArgs, switch};
 pub use self::topics::TopicArgs;
 use crate::cli::selection::{Selection, topic_list};
 use crate::config::NamePatterns;
@@ -125,6 +128,9 @@ pub struct StopArgs {
     /// Raise the leader epochs above those of the source before the topics are writable, for consumers that keep running
     #[arg(long)]
     pub raise_epochs: bool,
+    /// End when the topics are writable, or with 1 after --timeout
+    #[arg(long, conflicts_with = "dry_run")]
+    pub wait: bool,
     /// Limits on the loss of a failover.
     #[command(flatten)]
     pub limits: LimitArgs,
@@ -275,7 +281,7 @@ pub async fn resume_with(args: &ChangeArgs, flags: RemovalFlags) -> Result<bool,
 pub async fn stop(args: &StopArgs) -> Result<bool, OperateError> {
     let mut command = args.change.prepare(Change::Stop);
     command.raise_epochs = args.raise_epochs;
-    let all_accepted = command.stop(args.yes).await?;
+    let all_accepted = command.stop(args.yes, args.wait).await?;
     if all_accepted && command.dry_run {
         command.check_forecast(&args.limits).await?;
     }

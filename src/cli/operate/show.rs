@@ -323,6 +323,10 @@ fn append_errors(out: &mut String, gathered: &Gathered) {
         } else if let Some(message) = message {
             out.push_str(&format!("mirror {name}: {message}\n"));
         }
+        let switch = mirror.switch.clone().into_value();
+        if let Some(words) = switch.and_then(|switch| switch.words()) {
+            out.push_str(&format!("mirror {name}: {words}\n"));
+        }
         if let Some(fence) = &mirror.write_fence {
             out.push_str(&format!("mirror {name}: {fence}\n"));
         }

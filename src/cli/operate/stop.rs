@@ -7,12 +7,13 @@ use super::change::{TopicCommand, confirm, write};
 use super::epochs;
 use super::forecast::{self, LimitArgs, halted};
 use super::server::OperateError;
+use super::writable::until_writable;
 use crate::domain::failover::forecast::Count;
 use crate::host;
 
 impl TopicCommand<'_> {
     /// Stops topics; true if no topic was refused. The server gets the patterns too: only it finds the newest topics of the source.
-    pub(super) async fn stop(&self, consent: bool) -> Result<bool, OperateError> {
+    pub(super) async fn stop(&self, consent: bool, wait: bool) -> Result<bool, OperateError> {
         let needs_consent = !self.dry_run && !consent;
         if needs_consent && !io::stdin().is_terminal() {
             return Err(OperateError::NoConsent);
@@ -21,7 +22,8 @@ impl TopicCommand<'_> {
         if needs_consent {
             let (topics, loss) = self.expected_loss(&resolved.topics).await;
             if topics.is_empty() {
-                return self.nothing_to_do(&resolved);
+                self.nothing_to_do(&resolved)?;
+                return self.wait_for(wait, resolved.left_out).await;
             }
             confirm(&format!(
                 "Stop is one-way: these topics become ordinary, writable topics. After a write there, they differ from their source.\n\
@@ -40,13 +42,26 @@ impl TopicCommand<'_> {
         let topics = &mut outcome.topics;
         topics.retain(|topic| resolved.left_out.binary_search(&topic.name).is_err());
         if outcome.is_empty() {
-            return self.nothing_to_do(&resolved);
+            self.nothing_to_do(&resolved)?;
+            return self.wait_for(wait, resolved.left_out).await;
         }
         let all_accepted = self.print(&outcome)?;
-        match epochs::unconfirmed(&outcome.topics).filter(|_| self.raise_epochs) {
-            Some(message) => write(host::stderr(), &message).map(|()| false),
-            None => Ok(all_accepted),
+        if let Some(message) = epochs::unconfirmed(&outcome.topics).filter(|_| self.raise_epochs) {
+            return write(host::stderr(), &message).map(|()| false);
         }
+        let mut stopped = resolved.left_out;
+        for topic in outcome.topics {
+            stopped.extend(topic.error_code.is_none().then_some(topic.name));
+        }
+        Ok(self.wait_for(wait, stopped).await? && all_accepted)
+    }
+
+    /// With `wait`: true if the topics become writable in time. The stops of earlier commands count too.
+    async fn wait_for(&self, wait: bool, topics: Vec<Arc<str>>) -> Result<bool, OperateError> {
+        if !wait || topics.is_empty() {
+            return Ok(true);
+        }
+        Box::pin(until_writable(self.server, self.mirror, topics)).await
     }
 
     /// The `known` topics with the newest topics of the source, and a summary of their loss.

@@ -86,12 +86,15 @@ pub async fn switch(args: &SwitchArgs) -> Result<bool, OperateError> {
             let line = format!("mirror {mirror}: ready to switch (dry run, nothing was changed)\n");
             return write(host::stdout(), &line).map(|()| true);
         }
-        confirm("\nThe copies become ordinary, writable topics, and their clients must move. Type yes to switch: ")?;
+        confirm(
+            "\nThe copies become ordinary, writable topics, and their clients must move. Type yes to switch: ",
+        )?;
         result = send(args, false).await?;
     }
     if result.id == 0 {
         let stopped = counted(result.stopped.len(), "topic");
-        let line = format!("mirror {mirror}: nothing to do: {stopped} already switched or stopped\n");
+        let line =
+            format!("mirror {mirror}: nothing to do: {stopped} already switched or stopped\n");
         write(host::stdout(), &line)?;
         return Ok(args.dry_run || until_writable(&args.server, mirror, result.stopped).await?);
     }
@@ -146,13 +149,21 @@ async fn send(args: &SwitchArgs, dry_run: bool) -> Result<SwitchResult, OperateE
 
 /// The topics and the active clients of a dry run.
 fn checked(args: &SwitchArgs, result: &SwitchResult) -> String {
-    let active: String = result.active.iter().flat_map(|line| ["\n  ", &**line]).collect();
+    let active: String = result
+        .active
+        .iter()
+        .flat_map(|line| ["\n  ", &**line])
+        .collect();
     format!(
         "mirror {}: {} to switch: {}\nActive at the source:{}\n",
         args.mirror,
         counted(result.topics.len(), "topic"),
         abridged(&result.topics, 20),
-        if active.is_empty() { " nothing" } else { &active }
+        if active.is_empty() {
+            " nothing"
+        } else {
+            &active
+        }
     )
 }
 
@@ -220,8 +231,12 @@ async fn follow(args: &SwitchArgs, id: i32) -> Result<bool, OperateError> {
         if found.id == id && found != known {
             write(host::stdout(), &steps(&found, &known, &mut printed))?;
             match found.step {
-                SwitchStep::Done => return write(host::stdout(), &done(mirror, &found)).map(|()| true),
-                SwitchStep::GivenUp => return write(host::stderr(), &given_up(mirror, &found)).map(|()| false),
+                SwitchStep::Done => {
+                    return write(host::stdout(), &done(mirror, &found)).map(|()| true);
+                }
+                SwitchStep::GivenUp => {
+                    return write(host::stderr(), &given_up(mirror, &found)).map(|()| false);
+                }
                 _ => (known, changed_at) = (found, Instant::now()),
             }
         }
@@ -247,7 +262,11 @@ fn steps(found: &SwitchValue, known: &SwitchValue, printed: &mut usize) -> Strin
         text.push_str(&format!("  {words:<32}{:>8.2} s\n", time.as_secs_f64()));
     }
     *printed = found.step.index().max(*printed);
-    if let Some(reason) = found.reason.as_ref().filter(|_| found.reason != known.reason) {
+    if let Some(reason) = found
+        .reason
+        .as_ref()
+        .filter(|_| found.reason != known.reason)
+    {
         text.push_str(&format!("  waiting: {reason}\n"));
     }
     text
@@ -255,13 +274,19 @@ fn steps(found: &SwitchValue, known: &SwitchValue, printed: &mut usize) -> Strin
 
 fn warnings(switch: &SwitchValue) -> String {
     let lines = switch.warnings.iter();
-    lines.flat_map(|line| ["WARNING: ", &**line, "\n"]).collect()
+    lines
+        .flat_map(|line| ["WARNING: ", &**line, "\n"])
+        .collect()
 }
 
 fn done(mirror: &str, switch: &SwitchValue) -> String {
     let source = match switch.options.fence {
-        true => "The write fence stays at the source, so that old producers fail. A mirror in the other direction takes it over.",
-        false => "The source still accepts writes, and truemirror does not copy them. Keep its producers stopped.",
+        true => {
+            "The write fence stays at the source, so that old producers fail. A mirror in the other direction takes it over."
+        }
+        false => {
+            "The source still accepts writes, and truemirror does not copy them. Keep its producers stopped."
+        }
     };
     format!(
         "mirror {mirror}: {} switched in {:.2} s; the destination is writable\n{}Start the clients at the destination now.\n{source}\n",
@@ -273,7 +298,11 @@ fn done(mirror: &str, switch: &SwitchValue) -> String {
 
 fn given_up(mirror: &str, switch: &SwitchValue) -> String {
     let was_checked = !switch.time_of(SwitchStep::Quiet).is_zero();
-    let outcome = if was_checked { "was given up" } else { "is refused" };
+    let outcome = if was_checked {
+        "was given up"
+    } else {
+        "is refused"
+    };
     let fence = match was_checked && switch.options.fence && switch.warnings.is_empty() {
         true => " The write fence is lifted.",
         false => "",

@@ -24,9 +24,15 @@ fn unwritable(mirror: &DescribedMirror, topics: &[Arc<str>]) -> Option<String> {
         topics.binary_search(name).ok()?;
         let mut partitions = topic.partitions.iter();
         if let Some(open) = partitions.find(|one| state_of(one) != PartitionState::Stopped) {
-            let reason = open.error_message.as_ref().map(|reason| format!(": {reason}"));
+            let reason = open
+                .error_message
+                .as_ref()
+                .map(|reason| format!(": {reason}"));
             let (index, state) = (open.partition_index, &open.state_value);
-            return Some(format!("{name}-{index} is {state}{}", reason.unwrap_or_default()));
+            return Some(format!(
+                "{name}-{index} is {state}{}",
+                reason.unwrap_or_default()
+            ));
         }
         let is_held = !topic.held_configs.is_empty() || topic.write_denied;
         is_held.then(|| format!("topic {name} does not have its own configs yet"))
@@ -47,7 +53,10 @@ pub(super) async fn until_writable(
         let open = gathered.and_then(|all| Ok(unwritable(find(&all, mirror)?, &topics)));
         let reason = match open {
             Ok(None) => {
-                let line = format!("mirror {mirror}: {} writable\n", counted(topics.len(), "topic"));
+                let line = format!(
+                    "mirror {mirror}: {} writable\n",
+                    counted(topics.len(), "topic")
+                );
                 return write(host::stdout(), &line).map(|()| true);
             }
             Ok(Some(reason)) => reason,

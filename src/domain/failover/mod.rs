@@ -5,3 +5,4 @@ pub(crate) mod epochs;
 pub mod forecast;
 pub(crate) mod forgotten_producers;
 pub mod source_liveness;
+pub(crate) mod switch;

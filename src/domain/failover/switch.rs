@@ -85,10 +85,7 @@ pub(crate) struct Progress {
 }
 
 /// The first partition that `fits`, and the number of the others.
-fn first<'l>(
-    logs: &'l Logs,
-    fits: impl Fn(&TopicPartition, &Ends) -> bool,
-) -> Option<(String, &'l Ends)> {
+fn first(logs: &Logs, fits: impl Fn(&TopicPartition, &Ends) -> bool) -> Option<(String, &Ends)> {
     let mut found = logs.iter().filter(|(name, ends)| fits(name, ends));
     let (name, ends) = found.next()?;
     let names = match found.count() {
@@ -227,13 +224,16 @@ impl Progress {
                 true => "the write fence does not stop super users",
                 false => "stop its producers, or add --fence",
             };
-            return self.wait(format!("the source still gets records in {names}; {remedy}"));
+            return self.wait(format!(
+                "the source still gets records in {names}; {remedy}"
+            ));
         }
         if let Some(open) = first(&logs, |_, ends| ends.stable < ends.end) {
             self.step = SwitchStep::Quiet;
             return self.wait(undecided(open));
         }
-        if still_for < if self.fence { SETTLE } else { QUIET } {
+        let needed = if self.fence { SETTLE } else { QUIET };
+        if still_for < needed {
             self.step = SwitchStep::Quiet;
             return Task::ReadLater;
         }

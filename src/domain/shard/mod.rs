@@ -11,6 +11,7 @@ mod read_only;
 mod refusal;
 mod source_watch;
 mod stops;
+mod switches;
 mod tests;
 mod topics;
 mod turns;
@@ -22,6 +23,7 @@ pub(crate) use epochs::EpochChange;
 pub use partitions::{PartitionWrite, last_mirror};
 pub use refusal::Refusal;
 pub(crate) use stops::StopOptions;
+pub(crate) use switches::Selected;
 pub use topics::TopicChange;
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -63,7 +63,9 @@ impl Draft<'_> {
         }
         let names = selected.topics.iter().map(|name| name.len());
         if names.sum::<usize>() > NAME_BYTES {
-            return Err("too many topics for one switch; switch them in parts with --topics".to_owned());
+            return Err(
+                "too many topics for one switch; switch them in parts with --topics".to_owned(),
+            );
         }
         if !dry_run && !selected.topics.is_empty() {
             selected.id = last.map_or(0, |last| last.id).saturating_add(1);
@@ -104,7 +106,8 @@ impl Draft<'_> {
         mut value: SwitchValue,
         options: StopOptions,
     ) -> bool {
-        let is_copied = |name| self.topic(mirror, name).is_some_and(TopicValue::is_copied);
+        let is_copied =
+            |name: &Arc<str>| self.topic(mirror, name).is_some_and(TopicValue::is_copied);
         let may_stop = from == SwitchStep::Stop
             || (from < SwitchStep::Stop && value.topics.iter().all(is_copied));
         let topics = value.topics.clone();

@@ -14,6 +14,7 @@ pub use crate::domain::state_topic::source_watch::{
     LateProducer, LateWrites, SourceWatch, WatchedPartition,
 };
 use crate::domain::state_topic::state::{DesiredState, PartitionState};
+pub use crate::domain::state_topic::switch::{SwitchOptions, SwitchStep, SwitchValue};
 use crate::domain::types::{LeaderEpoch, TopicId, TopicPartition};
 
 /// Required configs of the state topic.
@@ -51,8 +52,6 @@ pub fn unfit_configs(
     });
     unfit.collect()
 }
-
-pub use super::switch::{SwitchOptions, SwitchStep, SwitchValue};
 
 /// One partition of one mirror.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]

@@ -86,6 +86,7 @@ function obstaclesOf(status, partitions, now) {
       const words = `truemirror does not mirror topic${topics.length === 1 ? "" : "s"} ${listInWords(topics, 5)}: ${reasonOf(same[0])}`;
       add(`Mirror ${mirror.name}: ${words}`, null, true, { mirror: mirror.name, topics });
     }
+    if (mirror.switch) add(`Mirror ${mirror.name}: ${mirror.switch}`, "wait for its end, and start no client at the destination before");
     if (mirror.write_fence) add(`Mirror ${mirror.name}: ${mirror.write_fence}`, "nothing, if no producer is to write to the source");
     for (const { name: job, last_error } of jobsOf(mirror, status.peers)) {
       if (last_error) add(`Mirror ${mirror.name}, ${job}: ${last_error}`, "follow the reason. Records are still copied");

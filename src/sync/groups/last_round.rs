@@ -11,7 +11,7 @@ use tracing::warn;
 pub(super) const LAST_ROUND: Duration = Duration::from_secs(5);
 
 /// A topic that is being stopped, and the sender that reports the end of its last round.
-pub(super) type Wanted = (Arc<str>, oneshot::Sender<()>);
+pub(crate) type Wanted = (Arc<str>, oneshot::Sender<()>);
 
 /// Requests a last round of a topic that is being stopped.
 #[derive(Clone, Debug)]
@@ -20,7 +20,8 @@ pub struct LastRound(mpsc::Sender<Wanted>);
 impl LastRound {
     /// Makes the sender of requests, and the receiver for the loop that syncs groups.
     pub fn channel() -> (Self, mpsc::Receiver<Wanted>) {
-        let (sender, receiver) = mpsc::channel(16);
+        // Room for all topics that are restored together, so that one round serves them.
+        let (sender, receiver) = mpsc::channel(512);
         (Self(sender), receiver)
     }
 

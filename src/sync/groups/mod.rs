@@ -14,6 +14,7 @@ mod read;
 pub(super) mod records;
 mod same_logs;
 mod stats;
+mod switch_rounds;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -32,6 +33,8 @@ pub(super) use self::read::read_all;
 use self::records::Recorded;
 use self::same_logs::{Mismatch, SameLogs};
 use self::stats::RoundStats;
+use self::switch_rounds::SwitchRound;
+pub(crate) use self::switch_rounds::SwitchRounds;
 use crate::config::NameFilter;
 use crate::coordinator::Unavailable;
 use crate::domain::failover::forecast::repeated;
@@ -68,19 +71,22 @@ pub async fn run(
     interval: Duration,
     wanted: mpsc::Receiver<Wanted>,
 ) {
-    run_with(context, Some(filter), interval, wanted).await;
+    let requests = (wanted, SwitchRounds::channel().1);
+    run_with(context, Some(filter), interval, requests).await;
 }
 
 /// Copies no offsets, and only moves groups back after a truncation, until the mirror stops.
 pub(crate) async fn run_without_copying(context: MirrorContext, interval: Duration) {
-    run_with(context, None, interval, LastRound::channel().1).await;
+    let requests = (LastRound::channel().1, SwitchRounds::channel().1);
+    run_with(context, None, interval, requests).await;
 }
 
-async fn run_with(
+/// Like [`run`], and also serves the rounds of switches.
+pub(crate) async fn run_with(
     context: MirrorContext,
     filter: Option<NameFilter>,
     interval: Duration,
-    mut wanted: mpsc::Receiver<Wanted>,
+    (mut wanted, mut switches): (mpsc::Receiver<Wanted>, mpsc::Receiver<SwitchRound>),
 ) {
     let stop = context.stop.clone();
     let mut job = Job {
@@ -120,6 +126,16 @@ async fn run_with(
                     done.send(()).ok();
                 }
             }
+            Some((topics, mut done)) = switches.recv() => {
+                let outcome = tokio::select! {
+                    biased;
+                    () = stop.cancelled() => return,
+                    () = done.closed() => continue,
+                    outcome = Box::pin(job.switch_round(topics)) => outcome,
+                };
+                // The switch may have given up.
+                done.send(outcome).ok();
+            }
             () = round => next = Instant::now() + interval,
         }
     }
@@ -131,6 +147,8 @@ enum Scope {
     All,
     /// The stopped partitions of these topics, before other clients may write to the topics.
     Stopped(BTreeSet<Arc<str>>),
+    /// The mirrored partitions of these topics, before their switch stops them.
+    Switching(BTreeSet<Arc<str>>),
 }
 
 /// The number of offsets that a group would read again if the source died now.
@@ -197,6 +215,17 @@ impl Job {
         }
     }
 
+    /// Succeeds only if every commit has arrived. Returns the number of groups with members at the destination, which get none.
+    async fn switch_round(&mut self, topics: BTreeSet<Arc<str>>) -> Result<u64, RoundError> {
+        let (scope, mut stats) = (Scope::Switching(topics), RoundStats::default());
+        if let Err(reason) = self.sync(&scope, &mut stats).await {
+            return Err(RoundError::Passing(reason.to_string()));
+        }
+        stats.outcome()?;
+        let deferred = stats.deferred.map(RoundError::Passing);
+        deferred.map_or(Ok(stats.active), Err)
+    }
+
     /// True if the source has not responded lately, and does not respond now. A failover must not wait for it.
     async fn is_source_silent(&self, has_failed: bool) -> bool {
         let contact = &self.context.source_contact;
@@ -259,6 +288,8 @@ impl Job {
         // The source's contact reports an unreachable source.
         let is_reachable = self.context.source_contact.view().reachable;
         if self.filter.is_none() || copies.is_empty() || !is_reachable {
+            stats.deferred =
+                Some("the source is unreachable, or no partition is MIRRORING".to_owned());
             return Ok(took_over);
         }
         let found = self.read_source(&copies, stats).await;
@@ -343,6 +374,13 @@ impl Job {
                 );
                 flows && topic.is_none_or(|topic| topic.desired == DesiredState::Mirroring)
             }
+            Scope::Switching(switched) => {
+                let flows = matches!(
+                    state,
+                    PartitionState::Mirroring | PartitionState::EpochFencing
+                );
+                flows && switched.contains(&name.topic)
+            }
             Scope::Stopped(topics) => {
                 topics.contains(&name.topic) && state == PartitionState::Stopped
             }
@@ -382,7 +420,14 @@ impl Job {
             for (group, offsets) in response.offsets {
                 match offsets {
                     Ok(mut offsets) => {
+                        // A group without finished commits may be about to commit in these topics.
+                        let is_new = offsets.is_empty();
                         offsets.retain(|name, _| copies.contains_key(name));
+                        if (is_new || !offsets.is_empty()) && response.open.contains(&group) {
+                            let group = in_prose(&group);
+                            stats.deferred =
+                                Some(format!("group {group} has a commit in an open transaction"));
+                        }
                         // Skip a group that reads none of these topics.
                         if !offsets.is_empty() {
                             found.insert(group, offsets);
@@ -496,7 +541,7 @@ impl Job {
 
     /// The offset at which a partition was stopped. Later offsets of the two logs mean different records.
     fn stopped_at(&self, scope: &Scope, name: &TopicPartition) -> Option<i64> {
-        if matches!(scope, Scope::All) {
+        if !matches!(scope, Scope::Stopped(_)) {
             return None;
         }
         let key = MirrorPartition::new(&self.context.mirror, &name.topic, name.partition);
@@ -519,6 +564,11 @@ impl Job {
         for (leader, error) in silent {
             let what = format!("ends of logs at destination broker {}", leader.0);
             stats.unreached(&what, &error);
+        }
+        for offsets in pending.values() {
+            if let Some(name) = offsets.keys().find(|name| !logs.contains_key(*name)) {
+                stats.deferred = Some(format!("the destination gives no end of {name}"));
+            }
         }
         // The clients of a stopped topic can have written and read records already.
         let mut of_clients = Logs::new();

@@ -25,6 +25,8 @@ pub(super) struct RoundStats {
     /// Offsets that groups have read since the last round.
     pub(super) repeats: i64,
     pub(super) failed: u64,
+    /// Why a commit waits for a later round, without an error.
+    pub(super) deferred: Option<String>,
     /// The first error as a message, and whether it is retriable.
     failure: Option<(String, bool)>,
 }

@@ -129,7 +129,9 @@ impl Switcher {
         let before = offsets(&context.source, names, OffsetKind::LogEnd, limit).await?;
         sleep(WATCH).await;
         let after = offsets(&context.source, names, OffsetKind::LogEnd, limit).await?;
-        let grown = after.iter().filter(|(name, end)| before.get(*name) != Some(*end));
+        let grown = after
+            .iter()
+            .filter(|(name, end)| before.get(*name) != Some(*end));
         let topics: BTreeSet<_> = grown.map(|(name, _)| Arc::clone(&name.topic)).collect();
         let line = format!("records still arrive in {}", listed(&topics));
         Ok((!topics.is_empty()).then_some(line).into_iter().collect())

@@ -172,9 +172,9 @@ impl Switcher {
         let (model, mirror) = (context.states.model(), &context.mirror);
         let record = model.topic(mirror, topic);
         let topic_id = record.as_ref().map(|record| record.source_topic_id);
+        let topic_id = topic_id.unwrap_or_default();
         let found = source.topics.get(topic);
-        let is_mirrored = |found: &&_| is_same(topic_id.unwrap_or_default(), found);
-        let Some(found) = found.filter(is_mirrored) else {
+        let Some(found) = found.filter(|found| is_same(topic_id, found)) else {
             // A broker that has just started may not know the topic yet.
             return Err(Event::Silent(format!(
                 "the source does not show topic {topic}, or has another topic of this name"
@@ -185,7 +185,10 @@ impl Switcher {
             let (value, name) = (model.partition(&key).unwrap_or_default(), key.partition);
             match value.state {
                 PartitionState::Failed => {
-                    let reason = value.error_message.as_deref().unwrap_or("no reason is known");
+                    let reason = value
+                        .error_message
+                        .as_deref()
+                        .unwrap_or("no reason is known");
                     return Err(Event::Obstacle(format!("{name} is FAILED: {reason}")));
                 }
                 PartitionState::Unknown => listed.lacking.push(name),
@@ -205,7 +208,12 @@ impl Switcher {
             let ends = offsets(&context.source, names, OffsetKind::LogEnd, limit).await?;
             Ok((stable, ends))
         });
-        let copies = offsets(&context.destination, names, OffsetKind::HighWatermark, limit);
+        let copies = offsets(
+            &context.destination,
+            names,
+            OffsetKind::HighWatermark,
+            limit,
+        );
         let (source, copies) = tokio::join!(source, copies);
         let ((stable, ends), copies) = (source?, copies.map_err(Event::Waiting)?);
         // Each map has every partition, so their orders are equal.

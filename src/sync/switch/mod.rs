@@ -38,12 +38,14 @@ impl Switcher {
             let Some(switch) = switch.filter(|switch| may_run && !switch.step.is_over()) else {
                 tokio::select! {
                     biased;
-                    Ok(()) = changes.changed() => continue,
-                    Ok(()) = loaded.changed() => continue,
+                    Ok(()) = changes.changed() => {}
+                    Ok(()) = loaded.changed() => {}
                     else => return std::future::pending().await,
                 }
+                continue;
             };
-            let moved = async { while states.coordinates(mirror) && loaded.changed().await.is_ok() {} };
+            let moved =
+                async { while states.coordinates(mirror) && loaded.changed().await.is_ok() {} };
             let outcome = tokio::select! {
                 biased;
                 () = moved => None,

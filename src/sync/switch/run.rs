@@ -138,7 +138,9 @@ impl Run<'_> {
                 // The last copy of configs comes before the fence, so that producers do not wait for it.
                 let all = topics.iter().cloned().collect();
                 switcher.configs.clone().last_round(&all).await;
-                switcher.check_rights(topics, self.value.options.fence).await
+                switcher
+                    .check_rights(topics, self.value.options.fence)
+                    .await
             }
             Task::Fence => match switcher.fence.set(topics).await {
                 Ok(()) => Event::Fenced,
@@ -297,17 +299,14 @@ impl Run<'_> {
             if mirrored.len() < self.value.topics.len() {
                 self.warn("a write fence of the stopped topics stays at the source".to_owned());
             }
-            // The check sets no fence.
-            if !self.value.time_of(SwitchStep::Quiet).is_zero() {
-                let failure = match timeout(LIFT, switcher.fence.lift(&mirrored)).await {
-                    Ok(lifted) => lifted.err().map(|error| chain(&error).to_string()),
-                    Err(_) => Some("the source does not respond".to_owned()),
-                };
-                if let Some(failure) = failure {
-                    self.warn(format!(
+            let failure = match timeout(LIFT, switcher.fence.lift(&mirrored)).await {
+                Ok(lifted) => lifted.err().map(|error| chain(&error).to_string()),
+                Err(_) => Some("the source does not respond".to_owned()),
+            };
+            if let Some(failure) = failure {
+                self.warn(format!(
                         "the source may still deny writes; truemirror retries to lift the write fence: {failure}"
                     ));
-                }
             }
         }
         self.record(SwitchStep::GivenUp, reason.as_deref()).await?;

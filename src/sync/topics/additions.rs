@@ -17,7 +17,7 @@ use crate::domain::failover::additions::{Wait, is_new};
 use crate::domain::topics::desired::TopicGate;
 
 /// The pause between listings while a stop waits. Each process must see the new partitions at the destination.
-const LISTINGS: Duration = Duration::from_millis(500);
+pub(super) const LISTINGS: Duration = Duration::from_millis(500);
 
 /// A stop that waits for new partitions.
 #[derive(Debug)]

@@ -210,18 +210,26 @@ pub(super) async fn wait_for_take_over(
 /// Removes the ACLs that replaced the fence of a stopped topic, and then their record.
 pub(super) async fn lift(
     context: &Context,
-    topic: &Arc<str>,
-    record: &TopicValue,
+    topics: &[(Arc<str>, TopicValue)],
 ) -> Result<(), StepError> {
-    let rules = rules_of(topic, record);
+    let (mut rules, mut changes) = (Vec::new(), Vec::new());
+    for (topic, record) in topics {
+        let own = rules_of(topic, record);
+        if !own.is_empty() {
+            changes.push((Arc::clone(topic), FenceChange::Lifted));
+        }
+        rules.extend(own);
+    }
     if rules.is_empty() {
         return Ok(());
     }
     let _turn = context.read_only.shared_turn().await;
     denials(context).remove(&rules).await?;
     let (states, mirror) = (&context.states, &context.mirror);
-    let changes = vec![(Arc::clone(topic), FenceChange::Lifted)];
+    let lifted: Vec<_> = changes.iter().map(|(topic, _)| Arc::clone(topic)).collect();
     states.record_fences(mirror, changes).await?;
-    info!(%mirror, %topic, "clients can write again: truemirror removed the ACLs of the write fence");
+    for topic in lifted {
+        info!(%mirror, %topic, "clients can write again: truemirror removed the ACLs of the write fence");
+    }
     Ok(())
 }

@@ -62,6 +62,7 @@ use crate::coordinator::{Deletion, Upstream};
 use crate::domain::failback::recreate::OnDivergence;
 use crate::domain::failback::turns::{Link, Listed};
 use crate::domain::state_topic::state::DesiredState;
+use crate::domain::state_topic::switch::SwitchStep;
 use crate::domain::topics::desired::{TopicGate, TopicSet, may_be_mirrored};
 use crate::domain::topics::drill::is_own_canary;
 use crate::domain::types::{BrokerId, TopicPartition};
@@ -284,6 +285,14 @@ impl TopicReconciler {
             let step = steps::start(Arc::clone(context), name, work, entry, shared);
             self.running.push(step);
         }
+        let restores = self.steps.pop_restores();
+        for name in &restores {
+            if let Some(topic) = self.topics.get_mut(name) {
+                topic.step_started(context, &Work::Restore);
+            }
+        }
+        self.running
+            .extend(steps::start_restores(context, restores));
     }
 
     fn on_hold_request(&mut self, name: &Arc<str>) {
@@ -321,7 +330,7 @@ impl TopicReconciler {
         match event {
             Event::Listed(source, destination) => self.on_listings(&source, &destination)?,
             Event::StepEnded(name, result) => {
-                self.steps.ended();
+                self.steps.ended(&result);
                 // A check of the state topic queues these steps, not a round.
                 if let StepResult::Restored(Err(error)) | StepResult::Recreated(Err(error)) =
                     &result
@@ -545,6 +554,11 @@ impl TopicReconciler {
                 self.effects
                     .extend(self.additions.end_waits(context, &self.topics, silent_for));
             }
+        }
+        let switch = context.states.model().switch(&context.mirror);
+        if switch.is_some_and(|switch| switch.lacks_partitions && switch.step < SwitchStep::Stop) {
+            self.schedule.round_within(additions::LISTINGS);
+            self.schedule.check_after(CHECK_PAUSE);
         }
         // An operator may have stopped a topic that the configuration does not select.
         let is_ours = |name: &Arc<str>| self.selection.includes(context, name);

@@ -1,8 +1,10 @@
 //! Gives a stopped topic to its clients: commits the last group offsets, restores the configs, and removes the ACL that denies writes. Must
 //! not decide when a topic is stopped.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use futures::future::join_all;
 use tokio::time::sleep;
 use tracing::info;
 
@@ -16,7 +18,7 @@ use crate::domain::topics::configs::{in_words, still_to_be_restored};
 use crate::domain::topics::desired::Wanted;
 use crate::domain::types::TopicId;
 use crate::kafka::admin::{AdminError, effective};
-use crate::kafka::cluster::Lane;
+use crate::kafka::cluster::{Lane, Topics};
 use crate::kafka::tools::quoted;
 use crate::sync::alter_configs::alter;
 use crate::sync::source_topics::is_same;
@@ -53,12 +55,68 @@ pub(super) async fn restore(context: &Context, topic: &Arc<str>) -> Result<(), S
         info!(mirror = %context.mirror, %topic, "topic has its own configs again");
     }
     // A refused config must not keep other clients from writing.
-    Box::pin(hand_over::lift(context, topic, &value)).await?;
-    if value.write_denied {
+    let write_denied = value.write_denied;
+    Box::pin(hand_over::lift(context, &[(Arc::clone(topic), value)])).await?;
+    if write_denied {
         let read_only = &context.read_only;
         read_only.lift(std::slice::from_ref(topic)).await?;
     }
     restored
+}
+
+/// Restores many stopped topics with shared requests, in the order of [`restore`]. Leaves every special case and every error to it.
+pub(super) async fn restore_together(
+    context: &Context,
+    topics: &[Arc<str>],
+) -> Result<(), StepError> {
+    let records = join_all(topics.iter().map(|topic| context.read_record(topic))).await;
+    let listed = context.destination.refresh(Topics::Named(topics.to_vec()));
+    let listed = listed.await?;
+    let mut due: Vec<(Arc<str>, TopicValue)> = Vec::new();
+    for (topic, record) in topics.iter().zip(records) {
+        if let Some(value) = record?.filter(TopicValue::is_to_be_given_back)
+            && let Some(found) = listed.topics.get(topic)
+            && is_same(value.destination_topic_id, found)
+        {
+            due.push((Arc::clone(topic), value));
+        }
+    }
+    let (mut rounds, mut changes) = (Vec::new(), Vec::new());
+    for (topic, value) in &due {
+        let groups = context.last_round.as_ref();
+        rounds.extend(
+            groups
+                .filter(|_| !value.last_round_made)
+                .map(|groups| groups.of(topic)),
+        );
+        if !value.restored_configs.is_empty() {
+            changes.push((Arc::clone(topic), value.restored_configs.clone()));
+        }
+    }
+    join_all(rounds).await;
+    let connection = context.destination.any(Lane::Control).await?;
+    let altered = alter(&connection, &changes, context.request_timeout).await?;
+    let taken: BTreeSet<_> = altered.taken.into_iter().collect();
+    let (mut writes, mut denied) = (Vec::new(), Vec::new());
+    for (topic, value) in &mut due {
+        let had_configs = !value.restored_configs.is_empty();
+        let configs = &mut value.restored_configs;
+        configs.retain(|one| !taken.contains(&(Arc::clone(topic), one.clone())));
+        if had_configs && configs.is_empty() {
+            info!(mirror = %context.mirror, %topic, "topic has its own configs again");
+        }
+        value.last_round_made = true;
+        denied.extend(value.write_denied.then(|| Arc::clone(topic)));
+        writes.push(context.write_record(topic, value.clone()));
+    }
+    for written in join_all(writes).await {
+        written?;
+    }
+    Box::pin(hand_over::lift(context, &due)).await?;
+    if !denied.is_empty() {
+        context.read_only.lift(&denied).await?;
+    }
+    Ok(())
 }
 
 /// False if the destination has no topic of this name, or another one. Checks twice: a lagging broker may say so for a moment.

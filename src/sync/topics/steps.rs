@@ -3,6 +3,7 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
+use futures::FutureExt;
 use futures::future::BoxFuture;
 
 use super::context::Context;
@@ -10,7 +11,7 @@ use super::create::prepare;
 use super::events::{Event, StepResult, Work};
 use super::hold::hold_or_wait;
 use super::recreate::recreate;
-use super::restore::restore;
+use super::restore::{restore, restore_together};
 use crate::domain::records::align::Shared;
 use crate::domain::state_topic::state::DesiredState;
 use crate::domain::topics::desired::{TopicEntry, TopicGate};
@@ -18,16 +19,25 @@ use crate::domain::topics::desired::{TopicEntry, TopicGate};
 /// Steps of different topics that run at the same time.
 const AT_ONCE: usize = 8;
 
+/// Stopped topics that share their requests. Two such sets run at the same time.
+const RESTORED_TOGETHER: usize = 256;
+
 /// The steps that wait, and the number of steps that run.
 #[derive(Default)]
 pub(super) struct Steps {
     waiting: VecDeque<(Arc<str>, Work)>,
     running: usize,
+    /// Clients wait for these steps, so they have a queue of their own.
+    restores: VecDeque<Arc<str>>,
+    restoring: usize,
 }
 
 impl Steps {
     pub(super) fn push(&mut self, topic: Arc<str>, work: Work) {
-        self.waiting.push_back((topic, work));
+        match work {
+            Work::Restore => self.restores.push_back(topic),
+            work => self.waiting.push_back((topic, work)),
+        }
     }
 
     /// The next step, if it may start now.
@@ -37,9 +47,40 @@ impl Steps {
         Some(next)
     }
 
-    pub(super) fn ended(&mut self) {
-        self.running = self.running.saturating_sub(1);
+    /// The stopped topics whose restore may start now.
+    pub(super) fn pop_restores(&mut self) -> Vec<Arc<str>> {
+        if self.restoring > RESTORED_TOGETHER {
+            return Vec::new();
+        }
+        let count = self.restores.len().min(RESTORED_TOGETHER);
+        self.restoring = self.restoring.saturating_add(count);
+        self.restores.drain(..count).collect()
     }
+
+    pub(super) fn ended(&mut self, result: &StepResult) {
+        let count = match result {
+            StepResult::Restored(_) => &mut self.restoring,
+            _ => &mut self.running,
+        };
+        *count = count.saturating_sub(1);
+    }
+}
+
+/// The futures of restores. Several topics first share their requests. The step of each topic then does what is left, and reports.
+pub(super) fn start_restores(
+    context: &Arc<Context>,
+    topics: Vec<Arc<str>>,
+) -> Vec<BoxFuture<'static, Event>> {
+    let step = |topic| start(Arc::clone(context), topic, Work::Restore, None, Vec::new());
+    if topics.len() < 2 {
+        return topics.into_iter().map(step).collect();
+    }
+    let (shared, all) = (Arc::clone(context), topics.clone());
+    let together = async move { drop(restore_together(&shared, &all).await) };
+    let together = together.boxed().shared();
+    let steps = topics.into_iter().map(step);
+    let steps = steps.map(|step| together.clone().then(move |()| step).boxed());
+    steps.collect()
 }
 
 /// The future of a step. `entry` is absent if the topic was recovered while the step waited. Only a recreation needs `shared`.

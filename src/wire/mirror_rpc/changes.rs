@@ -4,10 +4,11 @@
 
 use std::sync::Arc;
 
-use super::TopicsResponse;
+use super::{MirrorResponse, TopicsResponse};
 use crate::domain::types::TopicId;
 use crate::wire::error_code::ErrorCode;
 use crate::wire::schema::{wire_api, wire_struct};
+use crate::wire::switch_record::{SwitchOptionsFields, SwitchResult};
 
 /// The pattern that `--all` sends.
 pub(crate) const ALL_TOPICS: &str = ".*";
@@ -47,13 +48,15 @@ wire_struct! {
     }
 }
 
-/// Declares a call for topics of a mirror, with the `fields` and `tagged` fields that only its request has.
+/// Declares a call for topics of a mirror, with the `fields` and `tagged` fields that only its request has, and the tagged fields of
+/// its `response`.
 macro_rules! topic_call {
     (
         $(#[$meta:meta])*
         $name:literal key $key:literal: $request:ident<$topic:ident> => $response:ident
         $(fields { $($fields:tt)+ })?
         $(tagged { $($tagged:tt)+ })?
+        $(response { $($results:tt)+ })?
     ) => {
         wire_api! {
             $name key $key, versions 0..=0, flexible from 0:
@@ -83,6 +86,7 @@ macro_rules! topic_call {
                 error_message: Option<Arc<str>> [0..],
                 topics: Vec<MirrorTopicResult> [0..],
             }
+            $(tagged { $($results)+ })?
         }
 
         impl TopicsResponse for $response {
@@ -92,10 +96,8 @@ macro_rules! topic_call {
                 topics: Vec<MirrorTopicResult>,
             ) -> Self {
                 Self {
-                    throttle_time_ms: 0,
-                    error_code,
-                    error_message,
                     topics,
+                    ..Self::refused(error_code, error_message)
                 }
             }
         }
@@ -127,8 +129,14 @@ topic_call! {
     tagged {
         /// Regular expressions for the whole names of further topics to stop.
         0 => patterns: Vec<Arc<str>> [0..],
+        /// Ours: requests a switch instead of a stop. The other fields then select no topic, so that an older process stops nothing.
+        1020 => switch: SwitchOptionsFields [0..],
         /// Ours: raise the leader epochs. The result of each topic confirms this with a message and no error.
         1060 => raise_epochs: bool [0..],
+    }
+    response {
+        /// Ours: the response to `switch`.
+        1020 => switch: SwitchResult [0..],
     }
 }
 

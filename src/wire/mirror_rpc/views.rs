@@ -8,6 +8,7 @@ use super::removals::{MirrorRemovals, RemovalQuery};
 use crate::domain::types::{BrokerId, ProducerId, TopicId};
 use crate::wire::error_code::ErrorCode;
 use crate::wire::schema::{wire_api, wire_struct};
+use crate::wire::switch_record::SwitchFields;
 use crate::wire::watch_record::LateProducerFields;
 
 wire_api! {
@@ -80,6 +81,8 @@ wire_struct! {
         1000 => forecast: bool [0..],
         /// Ours: asks which records a command would remove at the destination. The answering process compares both clusters.
         1010 => removal_queries: Vec<RemovalQuery> [0..],
+        /// Ours: true if only the switch of each mirror is wanted.
+        1020 => only_switch: bool [0..],
         /// Ours: also forecast a stop that raises the leader epochs.
         1060 => epoch_forecast: bool [0..],
     }
@@ -153,6 +156,8 @@ wire_struct! {
         1040 => pair_summary: Option<Arc<str>> [0..],
         /// Ours: the sync jobs of the process that answers, if it coordinates the mirror.
         1005 => jobs: Vec<DescribedMirrorJob> [0..],
+        /// Ours: the running switch. With `only_switch` also the last one.
+        1020 => switch: SwitchFields [0..],
         /// Ours: the write fence of a switch at the source, in words, with the command that removes it; or null.
         1030 => write_fence: Option<Arc<str>> [0..],
     }

@@ -9,3 +9,4 @@ mod late_changes;
 pub(crate) mod long;
 pub(crate) mod runbook;
 mod silent_source;
+mod switch;

@@ -197,6 +197,7 @@ fn stop_mirror_topics() {
             topics: topics(&["orders", "x"]),
             patterns: names(&["p*"]),
             raise_epochs: false,
+            switch: Default::default(),
             dry_run: true,
             state_validation_offset: -1,
         },
@@ -592,6 +593,7 @@ fn describe_cluster_mirrors() {
             }],
             forecast: true,
             removal_queries: Vec::new(),
+            only_switch: false,
             epoch_forecast: false,
         },
     );

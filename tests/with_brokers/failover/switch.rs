@@ -1,0 +1,80 @@
+//! `switch` without a write fence, and `stop --wait`. Must not look into the daemon.
+
+use crate::support::daemon::{Daemon, config};
+use crate::support::groups::{commit, commit_as, member, offset};
+use crate::support::kafka::{shared_pair, unique};
+use crate::support::operate::{done, refused};
+use crate::support::producer::{Load, every_partition, records};
+use crate::support::steps::{arrives, grow, produce, start, wait_in};
+
+const SWITCH: [&str; 5] = ["switch", "--mirror", "test", "--all", "--yes"];
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_switch_copies_new_partitions_topics_and_the_last_commits() {
+    let (source, destination) = shared_pair().await;
+    let [old, new, group] = ["switch-old", "switch-new", "switch-group"].map(unique);
+    source.create_topic(&old, 1, 1, &[]).await;
+    produce(source, &old, 0, &records(1, 5)).await;
+    let (from, to) = (source.bootstrap(), destination.bootstrap());
+    let rarely =
+        config(&from, &to, &[&old, &new], "").replace("interval = \"1s\"", "interval = \"1h\"");
+    let mut daemon = Daemon::start(&rarely);
+    wait_in(&mut daemon, &old, 0, "MIRRORING").await;
+
+    source.create_topic(&new, 1, 1, &[]).await;
+    produce(source, &new, 0, &records(2, 3)).await;
+    grow(source, &old, 2).await;
+    produce(source, &old, 1, &records(3, 4)).await;
+    commit(source, &group, &[(&old, 1, 4)], "").await;
+
+    let printed = done(&mut daemon, &SWITCH).await;
+    for words in [
+        "copy the last commits",
+        "2 topics switched",
+        "Start the clients",
+    ] {
+        assert!(printed.contains(words), "{printed}");
+    }
+    assert!(!printed.contains("WARNING"), "{printed}");
+    assert_eq!(offset(destination, &group, &old, 1).await, Some(4));
+    arrives(source, destination, &[&old, &new]).await;
+    produce(destination, &new, 0, &records(4, 1)).await;
+    let again = done(&mut daemon, &SWITCH).await;
+    assert!(again.contains("2 topics already switched"), "{again}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_dry_run_names_active_clients_and_a_busy_source_stays_mirrored_until_a_stop() {
+    let (source, destination) = shared_pair().await;
+    let [topic, group] = ["switch-busy", "switch-reader"].map(unique);
+    source.create_topic(&topic, 1, 1, &[]).await;
+    produce(source, &topic, 0, &records(1, 5)).await;
+    let mut daemon = start(source, destination, &[&topic]);
+    let reader = member(source, &group, &topic, "classic").await;
+    commit_as(&reader, &topic, 2).await;
+    wait_in(&mut daemon, &topic, 0, "MIRRORING").await;
+    let load = Load::start(&source.direct_bootstrap(), 100, &every_partition(&topic, 1));
+
+    let printed = done(&mut daemon, &[&SWITCH[..4], &["--dry-run"]].concat()).await;
+    for words in [
+        format!("records still arrive in {topic}"),
+        format!("group {group} has members: {topic}"),
+        "ready to switch".to_owned(),
+    ] {
+        assert!(printed.contains(&words), "{printed}");
+    }
+
+    let hurried = [&SWITCH[..], &["--timeout", "2s"]].concat();
+    refused(&mut daemon, &hurried, "Mirroring goes on").await;
+    load.stop().await;
+    produce(source, &topic, 0, &records(2, 5)).await;
+    arrives(source, destination, &[&topic]).await;
+
+    done(&mut daemon, &["pause", "--mirror", "test", "--all"]).await;
+    refused(&mut daemon, &SWITCH, "is paused").await;
+    let stop = ["stop", "--mirror", "test", "--all", "--yes", "--wait"];
+    let printed = done(&mut daemon, &stop).await;
+    assert!(printed.contains("1 topic writable"), "{printed}");
+    let shown = done(&mut daemon, &["describe"]).await;
+    assert!(shown.contains("1 STOPPED"), "{shown}");
+}
