@@ -16,6 +16,7 @@ use crate::domain::failback::turns::{Link, Records, Turn, copies_cluster_setting
 use crate::domain::state_topic::state::DesiredState;
 use crate::domain::state_topic::values::{MirrorPartition, TopicValue};
 use crate::domain::status::PairStatus;
+use crate::domain::topics::read_only::is_probe;
 use crate::domain::types::TopicPartition;
 use crate::kafka::cluster::{Cluster, Metadata, Topics};
 use crate::kafka::group_offsets::logs;
@@ -130,15 +131,23 @@ impl Pairing {
         there.map_or_else(BTreeMap::new, |there| there.topics(&self.names.pair))
     }
 
-    /// The ACLs that the pair has copied from our destination.
-    pub(crate) fn their_acls(&self) -> BTreeSet<AclRule> {
+    /// The ACLs of our destination that the pair has copied and that `is_meant`. Such an original goes with its copy: otherwise the
+    /// pair's next turn would grant it again.
+    pub(crate) fn originals(
+        &self,
+        destination: &BTreeSet<AclRule>,
+        is_meant: impl Fn(&AclRule) -> bool,
+    ) -> BTreeSet<AclRule> {
         let link = self.link();
         let there = self.there(link).filter(|_| link == Link::Mutual);
-        there.map_or_else(BTreeSet::new, |there| there.copied_acls(&self.names.pair))
+        let mut rules =
+            there.map_or_else(BTreeSet::new, |there| there.copied_acls(&self.names.pair));
+        rules.retain(|rule| !is_probe(rule) && is_meant(rule) && destination.contains(rule));
+        rules
     }
 
-    /// See [`copies_cluster_settings`].
-    pub(crate) fn copies_cluster_settings(&self) -> bool {
+    /// See [`copies_cluster_settings`]. `planned` is the number of our topics if it is not that of our records.
+    pub(crate) fn copies_cluster_settings(&self, planned: Option<usize>) -> bool {
         let copied = |topics: BTreeMap<Arc<str>, TopicValue>| {
             let topics = topics.values();
             topics
@@ -146,9 +155,9 @@ impl Pairing {
                 .count()
         };
         let (mirror, pair) = (&self.names.mirror, &self.names.pair);
-        let ours = (copied(self.here.topics(mirror)), mirror);
+        let ours = planned.unwrap_or_else(|| copied(self.here.topics(mirror)));
         self.link() != Link::Mutual
-            || copies_cluster_settings(ours, (copied(self.their_topics()), pair))
+            || copies_cluster_settings((ours, mirror), (copied(self.their_topics()), pair))
     }
 
     /// True if the mirror begins with new topics after a stop of all its topics: its source may be the active cluster again.

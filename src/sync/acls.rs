@@ -143,12 +143,8 @@ impl Job {
         // The ACLs that test for a super user are not copies: `sync::super_user` removes them.
         owned.retain(|rule| !is_probe(rule));
         let filter = &self.filter;
-        // The original of an ACL that the pair has copied goes with its copy. Otherwise the pair's next turn would grant it again.
         if let Some(pairing) = self.context.states.pairing(&self.context.mirror) {
-            let originals = pairing.their_acls().into_iter();
-            owned.extend(originals.filter(|rule| {
-                !is_probe(rule) && filter.matches(rule) && destination.contains(rule)
-            }));
+            owned.extend(pairing.originals(&destination, |rule| filter.matches(rule)));
         }
         let mut changes =
             AclChanges::between(&source, &destination, &owned, |rule| filter.matches(rule));

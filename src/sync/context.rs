@@ -69,7 +69,7 @@ impl MirrorContext {
     /// False if the pair of the mirror copies ACLs, quotas and configs of groups. Two directions would undo each other's changes.
     pub(super) fn copies_cluster_settings(&self) -> bool {
         let pairing = self.states.pairing(&self.mirror);
-        pairing.is_none_or(|pairing| pairing.copies_cluster_settings())
+        pairing.is_none_or(|pairing| pairing.copies_cluster_settings(None))
     }
 
     /// True if the source is the cluster that the mirror was begun with, and the mirror has a topic whose desired state fits.

@@ -2,23 +2,27 @@
 
 use super::rows::{Action, Row};
 use crate::cli::survey::{Pair, state};
+use crate::coordinator::Pairing;
 use crate::domain::access::acls::{AclChanges, AclRule};
 use crate::domain::topics::write_fence::is_denial;
 
 const WHAT: &str = "acl";
 
 /// One row for each ACL to create or remove.
-pub(super) async fn rows(pair: &Pair<'_>) -> Vec<Row> {
+pub(super) async fn rows(pair: &Pair<'_>, pairing: Option<&Pairing>) -> Vec<Row> {
     // Without a filter `run` also leaves the ACLs alone that it copied before.
     if pair.mirror.acls.is_empty() {
         return Vec::new();
     }
-    let owned = pair.states.copied_acls(&pair.mirror.name.as_str().into());
+    let mut owned = pair.states.copied_acls(&pair.mirror.name.as_str().into());
     let (source, destination) = tokio::join!(pair.source.acls(), pair.destination.acls());
     let note = |action, remark: &str| vec![pair.note(WHAT, action, remark)];
     match (source, destination) {
         (Ok(Some(source)), Ok(Some(destination))) => {
             let filter = &pair.mirror.acls;
+            if let Some(pairing) = pairing {
+                owned.extend(pairing.originals(&destination, |rule| filter.matches(rule)));
+            }
             let mut changes =
                 AclChanges::between(&source, &destination, &owned, |rule| filter.matches(rule));
             if changes.create.iter().any(is_denial) {

@@ -114,9 +114,14 @@ async fn mirror_rows(pair: &Pair<'_>, taken: &mut BTreeMap<Arc<str>, Arc<str>>) 
     rows.extend(existing.rows);
     rows.extend(read_only::rows(pair, &topics).await);
     rows.extend(groups::rows(pair, &topics, existing.restarts).await);
+    let pairing = match pair.mirror.pair {
+        Some(_) => Box::pin(survey::topics::source_states(pair)).await.1,
+        None => None,
+    };
+    let (active, pairing) = (topics::count_active(&topics), pairing.as_ref());
     // If all topics are stopped, the mirror has failed over.
-    if topics::any_is_active(&topics) {
-        rows.extend(acls::rows(pair).await);
+    if active > 0 && pairing.is_none_or(|pairing| pairing.copies_cluster_settings(Some(active))) {
+        rows.extend(acls::rows(pair, pairing).await);
         if pair.mirror.quotas.sync {
             rows.extend(quotas::rows(pair).await);
         }

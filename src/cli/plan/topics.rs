@@ -14,13 +14,18 @@ use crate::domain::topics::desired::{
 
 /// True if any topic is not stopped.
 pub(super) fn any_is_active(topics: &MirrorTopics) -> bool {
+    count_active(topics) > 0
+}
+
+/// The number of topics that are not stopped.
+pub(super) fn count_active(topics: &MirrorTopics) -> usize {
     let stopped = |topic: &Topic| {
         matches!(
             topic.plan,
             TopicPlan::Leave(DesiredState::Stopped) | TopicPlan::StandsBy(_)
         )
     };
-    topics.values().any(|topic| !stopped(topic))
+    topics.values().filter(|topic| !stopped(topic)).count()
 }
 
 /// The rows of all topics.

@@ -152,14 +152,14 @@ wire_struct! {
         1003 => source_reachable: bool [0..] = true,
         /// Ours: the message for `error_code`, or the reason why the whole mirror is held up.
         1004 => error_message: Option<Arc<str>> [0..],
-        /// Ours: the active cluster of a mirror that has a pair, in words.
-        1040 => pair_summary: Option<Arc<str>> [0..],
         /// Ours: the sync jobs of the process that answers, if it coordinates the mirror.
         1005 => jobs: Vec<DescribedMirrorJob> [0..],
         /// Ours: the running switch. With `only_switch` also the last one.
         1020 => switch: SwitchFields [0..],
         /// Ours: the write fence of a switch at the source, in words, with the command that removes it; or null.
         1030 => write_fence: Option<Arc<str>> [0..],
+        /// Ours: the active cluster of a mirror that has a pair, in words.
+        1040 => pair_summary: Option<Arc<str>> [0..],
     }
 }
 
