@@ -8,6 +8,7 @@ use clap::Args;
 use tokio::time::{Instant, sleep};
 
 use super::change::{confirm, write};
+use super::epochs;
 use super::members::address_of;
 use super::server::{OperateError, Server, ServerArgs, accepted, secured};
 use super::topics::TopicArgs;
@@ -78,6 +79,11 @@ pub async fn switch(args: &SwitchArgs) -> Result<bool, OperateError> {
     let mut result = send(args, args.dry_run || needs_consent).await?;
     if result.id == 0 && !result.topics.is_empty() {
         write(host::stdout(), &checked(args, &result))?;
+        if args.raise_epochs {
+            let selection = Selection::new(&args.topics.topics, args.topics.all);
+            let text = Box::pin(epochs::forecast(&args.server, mirror, &selection)).await;
+            write(host::stdout(), &text)?;
+        }
         if let Some(obstacle) = &result.obstacle {
             let line = format!("mirror {mirror}: the switch is refused: {obstacle}\n");
             return write(host::stderr(), &line).map(|()| false);

@@ -75,11 +75,15 @@ pub(super) async fn restore_together(
     let mut due: Vec<(Arc<str>, TopicValue)> = Vec::new();
     for (topic, record) in topics.iter().zip(records) {
         if let Some(value) = record?.filter(TopicValue::is_to_be_given_back)
+            && !value.leader_epochs.are_awaited()
             && let Some(found) = listed.topics.get(topic)
             && is_same(value.destination_topic_id, found)
         {
             due.push((Arc::clone(topic), value));
         }
+    }
+    if due.is_empty() {
+        return Ok(());
     }
     let (mut rounds, mut changes) = (Vec::new(), Vec::new());
     for (topic, value) in &due {
