@@ -229,7 +229,7 @@ impl Pairing {
     }
 
     /// Waits until [`Self::records`] has all that the source's state topic has now. False if that is not certain in time.
-    pub(super) async fn read_to_end(&self) -> bool {
+    pub(crate) async fn read_to_end(&self) -> bool {
         let Some(there) = self.upstream.model() else {
             return self.is_absent_now().await == Some(true) && self.link() == Link::NeverRan;
         };

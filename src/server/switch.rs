@@ -30,6 +30,7 @@ impl MirrorService {
         let sources = sources.ok_or_else(|| refused(&Refusal::UnknownMirror))?;
         let is_meant =
             move |name: &Arc<str>| names.binary_search(name).is_ok() || patterns.matches(name);
+        self.check_turn(&mirror, &is_meant).await?;
         let begun = (self.states).begin_switch(&mirror, options.clone(), is_meant, dry_run);
         let selected = begun.await.map_err(unavailable)?;
         let selected = selected.map_err(|reason| refused(&Refusal::Elsewhere(reason.into())))?;
@@ -47,5 +48,43 @@ impl MirrorService {
         Ok(checked
             .ok_or_else(|| refused(&Refusal::UnknownMirror))?
             .await)
+    }
+
+    /// Right after a switch of its pair, the mirror still has its topics as stopped. They would pass for switched, or be left out. The
+    /// error is retriable, so the command waits for the turn.
+    async fn check_turn(
+        &self,
+        mirror: &Arc<str>,
+        is_meant: &(impl Fn(&Arc<str>) -> bool + Sync),
+    ) -> Result<(), Failure> {
+        let (Some(pairing), Some(configured)) =
+            (self.states.pairing(mirror), self.configured(mirror))
+        else {
+            return Ok(());
+        };
+        let is_idle = |name: &Arc<str>| {
+            let ours = self.states.model().topic(mirror, name);
+            ours.is_none_or(|ours| !ours.is_unfinished())
+        };
+        let mut idle: Vec<_> = pairing.their_topics().into_keys().collect();
+        idle.retain(|name| is_meant(name) && configured.filter.matches(name) && is_idle(name));
+        if idle.is_empty() {
+            return Ok(());
+        }
+        // A silent source leaves the last view.
+        Box::pin(pairing.read_to_end()).await;
+        idle.retain(|name| pairing.records(name).is_active_at_source() == Some(true));
+        if idle.is_empty() {
+            return Ok(());
+        }
+        if let Some(existing) = Box::pin(pairing.at_source(idle.clone())).await {
+            idle.retain(|name| existing.contains(name));
+        }
+        idle.first().map_or(Ok(()), |topic| {
+            let message = format!(
+                "clients use topic {topic} at the source, and the mirror does not copy it yet; truemirror describe says why"
+            );
+            Err((ErrorCode::COORDINATOR_LOAD_IN_PROGRESS, Some(message.into())))
+        })
     }
 }

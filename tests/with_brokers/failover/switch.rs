@@ -4,6 +4,7 @@ use crate::support::daemon::{Daemon, config};
 use crate::support::groups::{commit, commit_as, member, offset};
 use crate::support::kafka::{shared_pair, unique};
 use crate::support::operate::{done, refused};
+use crate::support::poll_until;
 use crate::support::producer::{Load, every_partition, records};
 use crate::support::steps::{arrives, grow, produce, start, wait_in};
 
@@ -25,7 +26,7 @@ async fn a_switch_copies_new_partitions_topics_and_the_last_commits() {
     produce(source, &new, 0, &records(2, 3)).await;
     grow(source, &old, 2).await;
     produce(source, &old, 1, &records(3, 4)).await;
-    commit(source, &group, &[(&old, 1, 4)], "").await;
+    commit(source, &group, &[(old.as_str(), 1, 4)], "").await;
 
     let printed = done(&mut daemon, &SWITCH).await;
     for words in [
@@ -54,6 +55,13 @@ async fn a_dry_run_names_active_clients_and_a_busy_source_stays_mirrored_until_a
     commit_as(&reader, &topic, 2).await;
     wait_in(&mut daemon, &topic, 0, "MIRRORING").await;
     let load = Load::start(&source.direct_bootstrap(), 100, &every_partition(&topic, 1));
+    poll_until("the load writes", async || {
+        let writes = load.delivered() > 0;
+        writes
+            .then_some(())
+            .ok_or_else(|| "no record yet".to_owned())
+    })
+    .await;
 
     let printed = done(&mut daemon, &[&SWITCH[..4], &["--dry-run"]].concat()).await;
     for words in [
