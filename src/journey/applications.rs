@@ -8,7 +8,7 @@ use tracing::{debug, info};
 
 use super::chance::{below, chance, offset_between, one_of};
 use super::kafka::log::Log;
-use super::kafka::{Commit, Configs, Kafka, State};
+use super::kafka::{APPLICATIONS, Commit, Configs, Kafka, State};
 use crate::domain::types::{BatchHeader, Codec, ProducerEpoch, ProducerId, TopicPartition};
 use crate::wire::encode::{BatchOptions, encode_batch};
 use crate::wire::records::Record;
@@ -20,6 +20,9 @@ pub(super) const GROUPS: [&str; 2] = ["billing", "counts"];
 
 /// Both clusters give out the same producer ids.
 const TRANSACTIONAL: [ProducerId; 2] = [ProducerId(1), ProducerId(2)];
+
+/// The producer that stays at the old cluster.
+pub(super) const FORGOTTEN: ProducerId = ProducerId(7);
 
 const TOPIC_CONFIGS: [&[(&str, &str)]; 6] = [
     &[],
@@ -215,9 +218,29 @@ impl Applications {
             return self.end_transaction(producer, chance(65));
         }
         let partition = one_of(&self.partitions());
-        if self.quiet.contains(&partition) {
-            return;
+        if self.is_fenced(&partition) {
+            // A refused producer aborts its transaction, and its commit of offsets with it.
+            self.cluster.state().group(GROUPS[1]).unstable.clear();
+            for producer in TRANSACTIONAL {
+                self.end_transaction(producer, false);
+            }
+        } else if !self.quiet.contains(&partition) {
+            self.write_batch(&partition, producer);
         }
+    }
+
+    /// A plain producer writes to the first partition of the first topic, also if that partition is quiet.
+    pub(super) fn write_to_first_partition(&mut self) {
+        let partition = self.partitions().remove(0);
+        self.write_batch(&partition, None);
+    }
+
+    fn is_fenced(&self, partition: &TopicPartition) -> bool {
+        let state = self.cluster.state();
+        state.denies_write(&partition.topic, APPLICATIONS)
+    }
+
+    fn write_batch(&mut self, partition: &TopicPartition, producer: Option<ProducerId>) {
         let written = self.written + 1..=self.written + one_of(&[1, 1, 2, 4]);
         self.written = *written.end();
         let mut options = BatchOptions::plain(Codec::None);
@@ -244,14 +267,52 @@ impl Applications {
                 headers: Vec::new(),
             });
             let records: Vec<Record> = records.collect();
-            let log = log(state, &partition);
+            let log = log(state, partition);
             let base = log.end();
             if state.config(&partition.topic, "message.timestamp.type") == "LogAppendTime" {
                 options.flags |= BatchHeader::LOG_APPEND_TIME;
             }
             debug!(%partition, base, ?written, ?producer, "a producer writes");
-            self::log(state, &partition).append(&encode_batch(&records, 0, &options).unwrap());
+            self::log(state, partition).append(&encode_batch(&records, 0, &options).unwrap());
         });
+    }
+
+    /// [`FORGOTTEN`] writes a record to a cluster that the applications have left. Returns its number, if the partition exists.
+    pub(super) fn write_as_forgotten(
+        &mut self,
+        cluster: &Kafka,
+        partition: &TopicPartition,
+        is_transactional: bool,
+    ) -> Option<u64> {
+        self.written += 1;
+        let written = self.written;
+        let mut options = BatchOptions {
+            producer_id: FORGOTTEN,
+            producer_epoch: ProducerEpoch(0),
+            base_sequence: written.try_into().unwrap(),
+            ..BatchOptions::plain(Codec::None)
+        };
+        if is_transactional {
+            options.flags |= BatchHeader::TRANSACTIONAL;
+        }
+        cluster.change(|state| {
+            let now = state.now_ms();
+            let record = Record {
+                offset: 0,
+                timestamp: now,
+                key: Some(format!("forgotten-{written}").into()),
+                value: Some(written.to_string().into()),
+                headers: Vec::new(),
+            };
+            let found = state.partition(&partition.topic, partition.partition);
+            let log = &mut found.ok()?.log;
+            log.append(&encode_batch(&[record], 0, &options).unwrap());
+            if is_transactional {
+                log.end_transaction((FORGOTTEN, ProducerEpoch(0)), true, now)
+                    .unwrap();
+            }
+            Some(written)
+        })
     }
 
     fn end_transaction(&mut self, producer: ProducerId, commits: bool) {
@@ -309,7 +370,7 @@ impl Applications {
             &partition,
             one_of(&[stable, offset_between(from, stable)]),
         );
-        if group == 1 && self.has_open_commit {
+        if group == 1 && self.has_open_commit && !self.is_fenced(&partition) {
             self.cluster.state().group(GROUPS[group]).unstable = [partition].into();
         }
     }
@@ -327,6 +388,10 @@ impl Applications {
     }
 
     fn commit(&mut self, group: usize, partition: &TopicPartition, offset: i64) {
+        // Nothing promises a commit behind the write fence: a switch may have copied its last commits.
+        if self.is_fenced(partition) {
+            return;
+        }
         debug!(group = GROUPS[group], %partition, offset, "a group commits");
         let mut state = self.cluster.state();
         let log = log(&mut state, partition);

@@ -27,6 +27,8 @@ pub(super) struct Settings {
     pub(super) include: &'static str,
     pub(super) on_divergence: &'static str,
     pub(super) rescue: bool,
+    /// The mirror names the mirror of the opposite direction as its `pair`.
+    pub(super) has_pair: bool,
 }
 
 #[derive(Debug)]
@@ -93,9 +95,15 @@ impl Deployment {
             include,
             on_divergence,
             rescue,
+            has_pair,
         } = self.settings;
         let (source, destination) = (self.source.address(), self.destination.address());
         let takeover_port = port + 1_000;
+        let (from, to) = (self.source.state().name, self.destination.state().name);
+        let pair = match has_pair {
+            true => format!(r#"pair = "{to}-to-{from}""#),
+            false => String::new(),
+        };
         let text = format!(
             r#"
             listener.bind = "127.0.0.1:{port}"
@@ -108,6 +116,7 @@ impl Deployment {
 
             [[mirror]]
             name = "{name}"
+            {pair}
             metadata_refresh_interval = "{refresh_interval}"
             source.bootstrap_servers = ["{source}"]
             topics = {{ include = ["{include}"], on_unselected = "keep" }}
@@ -199,12 +208,16 @@ impl Deployment {
             self.name
         );
         async move {
+            // A killed command has left its output.
+            Output::Stdout.take();
+            Output::Stderr.take();
             let (command, cli::Flags { removal: flags, .. }) = cli::parse(line.split(' ')).unwrap();
             let result = match command {
                 Command::Describe(args) => Box::pin(operate::describe(&args)).await,
                 Command::Start(args) => Box::pin(operate::start_with(&args, flags)).await,
                 Command::Pause(args) => Box::pin(operate::pause(&args)).await,
                 Command::Stop(args) => Box::pin(operate::stop(&args)).await,
+                Command::Switch(args) => Box::pin(operate::switch(&args)).await,
                 Command::Recover(args) => Box::pin(operate::recover_with(&args, flags)).await,
                 Command::Delete(args) => Box::pin(operate::delete(&args)).await,
                 other => panic!("the operator does not know {other:?}"),
@@ -220,7 +233,11 @@ impl Deployment {
             } else {
                 info!("{line}\n{output}{errors}{error}");
             }
-            Outcome { result, output }
+            Outcome {
+                result,
+                output,
+                errors,
+            }
         }
     }
 }
@@ -230,6 +247,8 @@ impl Deployment {
 pub(super) struct Outcome {
     pub(super) result: Result<bool, OperateError>,
     pub(super) output: String,
+    /// Standard error.
+    pub(super) errors: String,
 }
 
 impl Outcome {

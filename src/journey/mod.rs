@@ -6,6 +6,7 @@
 //! | file | content |
 //! |---|---|
 //! | `runbook` | the operator's steps, and the checks after each step |
+//! | `runbook/switches` | the same for a pair: switches, and a forgotten producer |
 //! | `world` | the events that happen at any moment |
 //! | `applications` | producers and consumer groups |
 //! | `promises` | the comparison of a source and its copy |
@@ -31,30 +32,36 @@ use self::story::Story;
 use self::world::World;
 use crate::host::{seeds, simulated};
 
-/// Journeys of an ordinary run; `TRUEMIRROR_JOURNEYS` says another number.
-const JOURNEYS: u64 = 200;
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Kind {
+    /// The operator stops and starts each mirror.
+    WaysBack,
+    /// A pair runs all the time, and the operator switches.
+    Switches,
+}
 
 /// Runs a journey. Returns its story, and the broken promise.
-fn journey(seed: u64) -> (String, Result<(), String>) {
+fn journey(kind: Kind, seed: u64) -> (String, Result<(), String>) {
     let story = Story::default();
     let travelling = Box::pin(async {
         let _recording = story.record();
         simulated::start();
-        let world = World::new(story.clone());
+        let world = World::new(story.clone(), kind == Kind::Switches);
         tokio::select! {
             () = world.go_on() => {}
-            () = Box::pin(Operator::travel(&world)) => {}
+            () = Box::pin(Operator::travel(&world)), if kind == Kind::WaysBack => {}
+            () = Box::pin(Operator::switch_back_and_forth(&world)), if kind == Kind::Switches => {}
         }
     });
     let result = seeds::run(seed, travelling);
     (story.since(0), result)
 }
 
-#[test]
-fn failovers_and_ways_back_lose_nothing() {
-    let seeds = seeds::from_env("TRUEMIRROR_JOURNEYS", JOURNEYS);
+/// Runs `count` journeys, unless `TRUEMIRROR_JOURNEYS` says another number.
+fn assert_all_pass(kind: Kind, count: u64) {
+    let seeds = seeds::from_env("TRUEMIRROR_JOURNEYS", count);
     seeds::assert_all_pass(seeds.clone(), |seed| {
-        let (story, result) = journey(seed);
+        let (story, result) = journey(kind, seed);
         if seeds.end == seeds.start + 1 {
             println!("{story}");
         }
@@ -63,15 +70,31 @@ fn failovers_and_ways_back_lose_nothing() {
 }
 
 #[test]
+fn failovers_and_ways_back_lose_nothing() {
+    assert_all_pass(Kind::WaysBack, 160);
+}
+
+#[test]
+fn switches_of_a_pair_lose_nothing() {
+    assert_all_pass(Kind::Switches, 40);
+}
+
+#[test]
 fn a_seed_repeats_exactly() {
-    for seed in 0..3 {
-        let (first, second) = (journey(seed).0, journey(seed).0);
+    for (kind, seed) in [
+        (Kind::WaysBack, 0),
+        (Kind::WaysBack, 1),
+        (Kind::WaysBack, 2),
+        (Kind::Switches, 0),
+        (Kind::Switches, 1),
+    ] {
+        let (first, second) = (journey(kind, seed).0, journey(kind, seed).0);
         let mut lines = first.lines().zip(second.lines());
         assert_eq!(
             lines.find(|(first, second)| first != second),
             None,
-            "seed {seed}"
+            "seed {seed} of {kind:?}"
         );
-        assert_eq!(first.len(), second.len(), "seed {seed}");
+        assert_eq!(first.len(), second.len(), "seed {seed} of {kind:?}");
     }
 }

@@ -112,6 +112,23 @@ impl Pair<'_> {
         }
     }
 
+    /// The copy has every offset of the source. Unless its stop `is_clean`, control records may follow them.
+    pub(super) fn has_equal_ends(&self, is_clean: bool) -> Result<(), String> {
+        for partition in self.applications.partitions() {
+            let [source, copy] = [&self.source, &self.copy].map(|cluster| {
+                let mut state = cluster.state();
+                let found = state.partition(&partition.topic, partition.partition);
+                found.ok().map(|found| found.log.end())
+            });
+            if copy < source || (is_clean && copy != source) {
+                return Err(format!(
+                    "the ends differ: {partition} ends at {copy:?}, and at the source at {source:?}"
+                ));
+            }
+        }
+        Ok(())
+    }
+
     /// The copy has the source's records at the source's offsets, and no others.
     pub(super) fn has_equal_records(&self) -> Result<(), String> {
         if self.copy.state().has_guest_replica() {

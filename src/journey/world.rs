@@ -38,6 +38,8 @@ pub(super) struct World {
     pub(super) neighbour: Option<RefCell<Deployment>>,
     pub(super) applications: RefCell<Applications>,
     pub(super) events: Cell<Events>,
+    /// The applications may add topics and partitions.
+    pub(super) may_grow: Cell<bool>,
     pub(super) story: Story,
     /// Of 100 events.
     kills: usize,
@@ -47,8 +49,9 @@ pub(super) struct World {
 }
 
 impl World {
-    pub(super) fn new(story: Story) -> Self {
-        let names = &["a", "b", "c"][..if chance(20) { 3 } else { 2 }];
+    /// With `has_pair` there are two clusters, and their mirrors are a pair.
+    pub(super) fn new(story: Story, has_pair: bool) -> Self {
+        let names = &["a", "b", "c"][..if !has_pair && chance(20) { 3 } else { 2 }];
         let clusters: Vec<Kafka> = (9_092..)
             .zip(names)
             .map(|(port, name)| Kafka::new(name, port))
@@ -57,8 +60,12 @@ impl World {
             if chance(5) { 7_200_000 } else { 0 },
             if chance(20) { 0.01 } else { 0.0 },
         );
+        let has_authorizer = has_pair && chance(85);
         for cluster in &clusters {
             let mut state = cluster.state();
+            if has_authorizer {
+                state.add_authorizer();
+            }
             (state.clock_behind_ms, state.failing) = (clock_behind_ms, failing);
             if chance(20) {
                 state
@@ -72,6 +79,7 @@ impl World {
                 "fail", "recreate", "recreate", "truncate", "truncate", "truncate",
             ]),
             rescue: chance(90),
+            has_pair,
         };
         let ring = clusters.iter().zip(clusters.iter().cycle().skip(1));
         let mirrors = ring
@@ -79,7 +87,7 @@ impl World {
             .map(|((source, destination), port)| {
                 RefCell::new(Deployment::new(source, destination, settings, port))
             });
-        let neighbour = chance(5).then(|| {
+        let neighbour = (!has_pair && chance(5)).then(|| {
             clusters[0].state().create_topic("u0", 2, Configs::new());
             let settings = Settings {
                 include: "u.*",
@@ -101,6 +109,7 @@ impl World {
             clusters,
             // No topic exists before the operator begins.
             events: Cell::new(Events::None),
+            may_grow: Cell::new(true),
             story,
             kills: one_of(&[0, 1, 3]),
             removals: one_of(&[0, 4, 12]),
@@ -146,6 +155,10 @@ impl World {
                 mirror.borrow_mut().supervise();
             }
             sleep(millis_below(300)).await;
+            for cluster in &self.clusters {
+                let topic = cluster.state().copied_into_use.clone();
+                assert_eq!(topic, None, "a mirror copies into the active cluster");
+            }
             let events = self.events.get();
             if events >= Events::Kills && chance(self.kills) {
                 self.kill_in_the_middle().await;
@@ -159,7 +172,8 @@ impl World {
 
     pub(super) fn let_applications_work(&self, events: Events) {
         let mut applications = self.applications.borrow_mut();
-        let may_grow = events == Events::All && applications.partitions().len() < 6;
+        let may_grow =
+            events == Events::All && self.may_grow.get() && applications.partitions().len() < 6;
         match below(100) {
             _ if !applications.is_running() => {}
             0 if may_grow => applications.add_topic(),

@@ -1,4 +1,4 @@
-//! The authorizer of the cluster. Everybody may do everything, unless an ACL denies Write on a topic. Nobody is a super user.
+//! The authorizer of the cluster. It enforces only the ACLs that deny Write on a topic. Nobody is a super user.
 
 use kafka_protocol::messages::create_acls_request::AclCreation;
 use kafka_protocol::messages::create_acls_response::AclCreationResult;
@@ -16,6 +16,12 @@ use super::State;
 use crate::domain::access::acls::{AclRule, Operation, PatternType, Permission, ResourceType};
 use crate::wire::api::admin::text;
 use crate::wire::error_code::ErrorCode;
+
+/// The principal of all requests.
+pub(crate) const TRUEMIRROR: &str = "User:truemirror";
+
+/// The principal of the applications.
+pub(crate) const APPLICATIONS: &str = "User:applications";
 
 /// In a filter: each type, operation or permission.
 const ANY: i8 = 1;
@@ -47,9 +53,39 @@ fn is_selected(rule: &AclRule, filter: &DeleteAclsFilter) -> bool {
 }
 
 impl State {
-    pub(crate) fn denies_write(&self, topic: &str) -> bool {
+    /// Turns the authorizer on, and allows truemirror and the applications their work.
+    pub(crate) fn add_authorizer(&mut self) {
+        let allow = |principal: &str, resource_type, name: &str, pattern_type| AclRule {
+            resource_type,
+            resource_name: name.into(),
+            pattern_type,
+            principal: principal.into(),
+            host: "*".into(),
+            operation: Operation::All,
+            permission: Permission::Allow,
+        };
+        self.has_authorizer = true;
+        self.acls.extend([
+            allow(
+                TRUEMIRROR,
+                ResourceType::Cluster,
+                "kafka-cluster",
+                PatternType::Literal,
+            ),
+            allow(TRUEMIRROR, ResourceType::Topic, "*", PatternType::Literal),
+            allow(
+                APPLICATIONS,
+                ResourceType::Topic,
+                "t",
+                PatternType::Prefixed,
+            ),
+        ]);
+    }
+
+    pub(crate) fn denies_write(&self, topic: &str, principal: &str) -> bool {
         self.acls.iter().any(|rule| {
             (rule.permission, rule.operation) == (Permission::Deny, Operation::Write)
+                && [principal, "User:*"].contains(&&*rule.principal)
                 && rule.is_about_topic(topic)
         })
     }

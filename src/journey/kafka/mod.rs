@@ -19,6 +19,7 @@ use tokio::sync::Notify;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout_at};
 
+pub(super) use self::acls::{APPLICATIONS, TRUEMIRROR};
 use self::controller::Guest;
 pub(super) use self::groups::Commit;
 use self::groups::Group;
@@ -68,7 +69,11 @@ pub(super) struct State {
     /// Topics that truemirror may not create.
     pub(super) create_denied: BTreeSet<Arc<str>>,
     pub(super) has_authorizer: bool,
-    pub(super) acls: BTreeSet<AclRule>,
+    acls: BTreeSet<AclRule>,
+    /// The applications use this cluster, so no mirror may append to their topics.
+    pub(super) has_applications: bool,
+    /// A topic that has got such an append.
+    pub(super) copied_into_use: Option<Arc<str>>,
     /// Counts the requests that have changed something.
     pub(super) changes: u64,
     /// Topics that have lost records through a request.
@@ -264,6 +269,7 @@ requests! {
         admin::ListGroupsRequest => list_groups,
         admin::DescribeGroupsRequest => describe_groups,
         admin::OffsetFetchRequest => offset_fetch,
+        admin::ListTransactionsRequest => list_transactions,
         list_offsets::ListOffsetsRequest => list_offsets,
         leader_epoch::OffsetForLeaderEpochRequest => offset_for_leader_epoch,
         producers::DescribeProducersRequest => describe_producers,

@@ -4,11 +4,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use kafka_protocol::messages::list_transactions_response::TransactionState;
+use kafka_protocol::messages::{ListTransactionsRequest, ListTransactionsResponse};
 
 use super::log::{Log, only_batch, records};
-use super::{BROKER, Kafka, State};
+use super::{BROKER, Kafka, State, TRUEMIRROR};
+use crate::domain::topics::rescue::is_rescue_topic;
 use crate::domain::types::{BrokerId, LeaderEpoch, ProducerEpoch, ProducerId};
 use crate::host::random::random;
+use crate::wire::api::admin::text;
 use crate::wire::api::delete_records::*;
 use crate::wire::api::fetch::*;
 use crate::wire::api::leader_epoch::{
@@ -158,8 +162,11 @@ impl State {
 
     /// The base offset and the log append time.
     fn append(&mut self, topic: &str, index: i32, bytes: Bytes) -> Result<(i64, i64), ErrorCode> {
-        if self.denies_write(topic) {
+        if self.denies_write(topic, TRUEMIRROR) {
             return Err(ErrorCode::TOPIC_AUTHORIZATION_FAILED);
+        }
+        if self.has_applications && !topic.starts_with("__") && !is_rescue_topic(topic) {
+            self.copied_into_use = Some(topic.into());
         }
         let batch = only_batch(bytes);
         let repeated = self
@@ -361,6 +368,20 @@ impl State {
             topics: topics.collect(),
             ..DescribeProducersResponse::default()
         }
+    }
+
+    /// Each producer in the filter has a transactional id.
+    pub(super) fn list_transactions(
+        &self,
+        request: ListTransactionsRequest,
+    ) -> ListTransactionsResponse {
+        let states = request.producer_id_filters.into_iter().map(|id| {
+            TransactionState::default()
+                .with_transactional_id(text(&format!("application-{}", id.0)))
+                .with_producer_id(id)
+                .with_transaction_state("CompleteCommit".into())
+        });
+        ListTransactionsResponse::default().with_transaction_states(states.collect())
     }
 
     pub(super) fn init_producer_id(&self, _: InitProducerIdRequest) -> InitProducerIdResponse {

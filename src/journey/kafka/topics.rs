@@ -20,7 +20,7 @@ use kafka_protocol::protocol::StrBytes;
 use uuid::Uuid;
 
 use super::controller::Partition;
-use super::{BROKER, Destruction, State};
+use super::{BROKER, Destruction, State, TRUEMIRROR};
 use crate::domain::types::TopicId;
 use crate::host::random::random;
 use crate::wire::api::admin::text;
@@ -150,7 +150,7 @@ impl State {
             let denied = self.create_denied.contains(name.as_str());
             let rights = match request.include_topic_authorized_operations {
                 true if denied => ALL_RIGHTS & !CREATE,
-                true if self.denies_write(name.as_str()) => ALL_RIGHTS & !WRITE,
+                true if self.denies_write(name.as_str(), TRUEMIRROR) => ALL_RIGHTS & !WRITE,
                 true => ALL_RIGHTS,
                 false => i32::MIN,
             };

@@ -1,5 +1,7 @@
 //! The operator of a journey: follows `docs/runbook.md` through failovers and ways back, and checks the promises after each step.
 
+mod switches;
+
 use std::cell::RefCell;
 use std::time::Duration;
 
@@ -49,12 +51,16 @@ pub(super) struct Operator<'w> {
 }
 
 impl<'w> Operator<'w> {
-    pub(super) async fn travel(world: &'w World) {
-        let mut operator = Self {
+    fn new(world: &'w World) -> Self {
+        Self {
             world,
             active: 0,
             may_differ: false,
-        };
+        }
+    }
+
+    pub(super) async fn travel(world: &'w World) {
+        let mut operator = Self::new(world);
         operator.begin();
         operator.start_mirrors().await;
         for _ in 0..2 + below(2) {
@@ -236,7 +242,8 @@ impl<'w> Operator<'w> {
         recovering.await;
     }
 
-    /// Waits until each partition of the applications is MIRRORING. Starts the topics that an earlier failover has stopped.
+    /// Waits until each partition of the applications is MIRRORING. Starts the topics that an earlier failover has stopped,
+    /// unless the mirror has a pair.
     async fn await_mirroring(&self, mirror: &Mirror, announced: &mut Announcements) {
         let wanted = self.world.applications.borrow().partitions();
         self.until(async || {
@@ -244,7 +251,12 @@ impl<'w> Operator<'w> {
             let is_stopped = |row: &Value| {
                 row["desiredState"] == "STOPPED" || reason(row).contains("has stopped this topic")
             };
-            if rows.iter().any(is_stopped) {
+            let has_pair = mirror.borrow().settings().has_pair;
+            let needs_start = match has_pair {
+                true => self.may_differ && self.has_undecided_topic(mirror).await,
+                false => rows.iter().any(is_stopped),
+            };
+            if needs_start {
                 let previewing = mirror.borrow().command("start --all --dry-run");
                 let preview = previewing.await;
                 if preview.result.is_ok() {
@@ -272,6 +284,13 @@ impl<'w> Operator<'w> {
             Ok(())
         })
         .await;
+    }
+
+    /// After an unplanned failover, the applications create a topic again that was too new for the mirror. No record of the pair says
+    /// which of the two topics is the original.
+    async fn has_undecided_topic(&self, mirror: &Mirror) -> bool {
+        let outcome = self.command(mirror, "describe", Outcome::is_done).await;
+        outcome.output.contains("no record says whose turn it is")
     }
 
     /// The time between two failovers.
@@ -453,8 +472,9 @@ impl<'w> Operator<'w> {
             let beside = self.beside(&source);
             beside.borrow_mut().kill_all();
             source.change(abort_open_transactions);
+            let has_pair = beside.borrow().settings().has_pair;
             match below(10) {
-                0 if self.world.neighbour.is_none() => {
+                0 if self.world.neighbour.is_none() && !has_pair => {
                     beside.borrow_mut().is_installed = false;
                     self.world.wipe(&source);
                 }
