@@ -114,7 +114,8 @@ impl Switcher {
         let context = self.context();
         for topic in topics {
             let record = context.states.model().topic(&context.mirror, topic);
-            let state = match record.filter(|record| !record.is_copied()) {
+            // The claim of a new topic is a stopped record for a moment.
+            let state = match record.filter(|one| !one.is_copied() && one.claim.is_none()) {
                 None => continue,
                 Some(record) => match record.desired {
                     DesiredState::Paused => "is paused; resume it first",
@@ -143,7 +144,8 @@ impl Switcher {
         let is_new = |name: &Arc<str>| {
             let is_stopped = || {
                 let record = model.topic(mirror, name);
-                record.is_some_and(|record| record.desired == DesiredState::Stopped)
+                record
+                    .is_some_and(|one| one.desired == DesiredState::Stopped && one.claim.is_none())
             };
             topics.binary_search(name).is_err() && matcher.matches(name) && !is_stopped()
         };
