@@ -55,18 +55,23 @@ function obstaclesOf(status, partitions, now) {
   }
   for (const mirror of status.mirrors) {
     const name = quoted(mirror.name);
-    if (!answers(mirror.source)) {
+    const own = partitions.filter((one) => one.mirror === mirror.name);
+    const isStopped = own.length > 0 && own.every((one) => one.state === "STOPPED");
+    // After a failover only a pair still needs the old source, as its standby.
+    const needsSource = !isStopped || Boolean(mirror.pair);
+    if (needsSource && !answers(mirror.source)) {
+      const standby = isStopped || mirror.pair?.active === "destination";
       add(
         `Mirror ${mirror.name}: the source ${silence(mirror.source)}${error(mirror.source)}.`,
         "find out if the source is down or only unreachable from here (`truemirror check`). Mirroring resumes when the cluster answers. " +
-          (mirror.pair?.active === "destination"
-            ? "The mirror stands by, so clients are not affected"
+          (standby
+            ? "Clients of the destination are not affected, but have no standby until then"
             : `If the source stays down, fail over: \`truemirror stop --mirror ${name} --all\` makes the copies writable. This is one-way`),
-        true,
+        !standby,
       );
     }
     for (const { sidecar, source_reachable } of sharesOf(mirror, status.peers)) {
-      if (source_reachable || !answers(mirror.source)) continue;
+      if (source_reachable || !needsSource || !answers(mirror.source)) continue;
       add(`Mirror ${mirror.name}: the source does not answer process ${sidecar}.`, "run `truemirror check` on the host of that process", true);
     }
     for (const { topic, reason } of mirror.writes_after_stop) {

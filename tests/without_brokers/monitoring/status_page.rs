@@ -230,6 +230,18 @@ async fn a_dead_source_is_said_with_the_remedy() {
 }
 
 #[tokio::test]
+async fn a_dead_source_is_no_obstacle_after_a_failover() {
+    let mut status = healthy(2);
+    let mirror = &mut status.mirrors[0];
+    mirror.source = cluster(false);
+    for partition in &mut mirror.partitions {
+        partition.state = PartitionState::Stopped;
+    }
+    let page = opened(status, Access::default(), "").await;
+    assert!(page.contains(r#"<p class="quiet">Nothing.</p>"#), "{page}");
+}
+
+#[tokio::test]
 async fn a_reason_stands_once_and_its_commands_are_complete() {
     let mut status = healthy(60);
     status.group.members[0].address = "127.0.0.1:9494".to_owned();
