@@ -15,9 +15,9 @@ use crate::domain::state_topic::state::{DesiredState, PartitionState};
 use crate::domain::state_topic::values::{DataLoss, MirrorPartition, PartitionValue};
 use crate::wire::error_code::ErrorCode;
 use crate::wire::mirror_rpc::{
-    DeleteClusterMirrorRequest, MirrorResponse, MirrorTopicName, MirrorTopicResult,
-    PauseMirrorTopicsRequest, RecoverMirrorTopicsRequest, ResumeMirrorTopicsRequest,
-    StartMirrorTopicsRequest, StopMirrorTopicsRequest, TopicsResponse,
+    ACKNOWLEDGES_WRITES, DeleteClusterMirrorRequest, MirrorResponse, MirrorTopicName,
+    MirrorTopicResult, PauseMirrorTopicsRequest, RecoverMirrorTopicsRequest,
+    ResumeMirrorTopicsRequest, StartMirrorTopicsRequest, StopMirrorTopicsRequest, TopicsResponse,
 };
 use crate::wire::schema::Request;
 
@@ -343,6 +343,10 @@ impl MirrorService {
         let mirror = request.mirror_name;
         self.known(&mirror)?;
         let model = self.states.model();
+        let has_late_writes = |topic: &Arc<str>| {
+            let known = model.topic(&mirror, topic);
+            known.is_some_and(|known| known.late_writes().is_some())
+        };
         let mut failed: Vec<(MirrorPartition, PartitionValue)> = model
             .partitions_of(&mirror)
             .into_iter()
@@ -360,17 +364,18 @@ impl MirrorService {
             results.insert(topic.topic_name, outcome);
         }
         failed.retain(|(key, _)| results.contains_key(&key.partition.topic));
+        let mut only_alarmed: BTreeSet<Arc<str>> = results.keys().cloned().collect();
+        only_alarmed.retain(has_late_writes);
+        for (key, _) in &failed {
+            only_alarmed.remove(&key.partition.topic);
+        }
         if !request.dry_run {
             for (topic, failure) in self.recover_partitions(&mirror, failed).await {
                 results.insert(topic, Err(failure));
             }
             // The model of the sender can be newer than that of the coordinator.
-            let has_alarm = |topic: &Arc<str>| {
-                let known = model.topic(&mirror, topic);
-                request.forwarded || known.is_some_and(|known| known.late_writes().is_some())
-            };
             let mut alarmed: Vec<Arc<str>> = results.keys().cloned().collect();
-            alarmed.retain(has_alarm);
+            alarmed.retain(|topic| request.forwarded || has_late_writes(topic));
             if let Err(failure) = self.acknowledge(&mirror, &alarmed, request.forwarded).await {
                 results.extend(
                     alarmed
@@ -379,10 +384,14 @@ impl MirrorService {
                 );
             }
         }
-        Ok(results
-            .into_iter()
-            .map(|(name, outcome)| topic_result(name, outcome))
-            .collect())
+        let results = results.into_iter().map(|(name, outcome)| {
+            let mut result = topic_result(name, outcome);
+            if result.error_code.is_none() && only_alarmed.contains(&result.name) {
+                result.error_message = Some(ACKNOWLEDGES_WRITES.into());
+            }
+            result
+        });
+        Ok(results.collect())
     }
 
     /// Ends the alarms about writes after a stop, at the coordinator of the mirror. A request is forwarded only once.

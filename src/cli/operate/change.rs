@@ -15,7 +15,7 @@ use crate::domain::state_topic::state::{DesiredState, PartitionState};
 use crate::host;
 use crate::wire::error_code::ErrorCode;
 use crate::wire::mirror_rpc::{
-    DescribedMirror, DescribedMirrorTopic, MirrorTopicName, MirrorTopicResult,
+    ACKNOWLEDGES_WRITES, DescribedMirror, DescribedMirrorTopic, MirrorTopicName, MirrorTopicResult,
     PauseMirrorTopicsRequest, RecoverMirrorTopicsRequest, ResumeMirrorTopicsRequest,
     StartMirrorTopic, StartMirrorTopicsRequest, StopMirrorTopicsRequest,
 };
@@ -200,7 +200,14 @@ impl TopicCommand<'_> {
         let good = outcome.accepted_count(self.mirror)?;
         let refused = outcome.topics.len().saturating_sub(good);
         let (mirror, effect) = (self.mirror, self.change.effect(self.dry_run));
+        let acknowledged = match self.dry_run {
+            true => "would be acknowledged",
+            false => "acknowledged",
+        };
         let lines = outcome.topics.iter().map(|topic| {
+            if is_acknowledged(topic) {
+                return format!("{}: writes after the stop {acknowledged}\n", topic.name);
+            }
             if topic.error_code.is_none() {
                 return format!("{}: {effect}\n", topic.name);
             }
@@ -208,10 +215,16 @@ impl TopicCommand<'_> {
             format!("{}: REFUSED: {message}\n", topic.name)
         });
         let mut text: String = lines.collect();
-        text.push_str(&format!(
-            "mirror {mirror}: {} {effect}",
-            counted(good, "topic")
-        ));
+        let alarms = outcome.topics.iter().filter(|one| is_acknowledged(one));
+        let summary = match alarms.count() {
+            0 => format!("{} {effect}", counted(good, "topic")),
+            all if all == good => format!("{} {acknowledged}", counted(all, "topic")),
+            some => format!(
+                "{} {effect}, {some} {acknowledged}",
+                counted(good.saturating_sub(some), "topic")
+            ),
+        };
+        text.push_str(&format!("mirror {mirror}: {summary}"));
         if refused > 0 {
             text.push_str(&format!(", {refused} refused"));
         }
@@ -222,6 +235,11 @@ impl TopicCommand<'_> {
         }
         write(host::stdout(), &(text + "\n")).map(|()| refused == 0)
     }
+}
+
+/// True if a recovery has only ended the alarm about writes after the topic's stop.
+fn is_acknowledged(topic: &MirrorTopicResult) -> bool {
+    topic.error_message.as_deref() == Some(ACKNOWLEDGES_WRITES)
 }
 
 /// Asks for the word "yes": a stray return key must not confirm.

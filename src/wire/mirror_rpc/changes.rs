@@ -16,6 +16,9 @@ pub(crate) const ALL_TOPICS: &str = ".*";
 /// The message of a topic whose stop raises its leader epochs. An older process skips the request's field, and sends no message.
 pub(crate) const RAISES_EPOCHS: &str = "the stop raises the leader epochs";
 
+/// The message of a topic in which a recovery retries nothing, and only ends the alarm about writes after its stop.
+pub(crate) const ACKNOWLEDGES_WRITES: &str = "the recovery acknowledges the writes after the stop";
+
 wire_struct! {
     /// An element: the topics to start.
     pub struct StartMirrorTopic {

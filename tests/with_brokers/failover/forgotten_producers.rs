@@ -46,7 +46,9 @@ async fn a_producer_that_stays_at_the_source_is_named_until_an_operator_acknowle
     let status = daemon.status().await.unwrap();
     assert_eq!(status["mirrors"][0]["writes_after_stop"][0]["records"], 3);
 
-    done(&mut daemon, &["recover", "--mirror", "test", "--all"]).await;
+    let printed = done(&mut daemon, &["recover", "--mirror", "test", "--all"]).await;
+    let words = "writes after the stop acknowledged\nmirror test: 1 topic acknowledged";
+    assert!(printed.contains(words), "{printed}");
     poll_until("the alarm ends", async || {
         let metrics = daemon.metrics().await?;
         match metrics.contains(&format!("{METRIC}{{")) {
