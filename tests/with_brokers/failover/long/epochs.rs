@@ -37,6 +37,9 @@ impl Java {
             "0",
             "--offset",
             "earliest",
+            // The default since Kafka 4.0. Without it the consumer only tries the dead brokers.
+            "--consumer-property",
+            "metadata.recovery.strategy=rebootstrap",
         ];
         let class = "org.apache.kafka.tools.consumer.ConsoleConsumer";
         let (child, output) = cluster.start_tool(class, &arguments);
