@@ -39,7 +39,7 @@ pub(crate) struct Pairing {
     /// The source has said that it has no state topic.
     is_absent: AtomicBool,
     /// The topics that wait for an operator.
-    waiting: Mutex<Vec<(Arc<str>, Turn)>>,
+    waiting: Mutex<BTreeMap<Arc<str>, Turn>>,
     /// One take at a time, so that the mirror does not withdraw the claim of a running command.
     pub(super) takes: Semaphore,
 }
@@ -170,11 +170,11 @@ impl Pairing {
         let records = self.records(topic);
         records.link != Link::Unreadable
             && records.theirs.is_none()
-            && !self.waiting().iter().any(|(name, _)| name == topic)
+            && !self.waiting().contains_key(topic)
     }
 
     /// The topics that wait for an operator, by the last listings.
-    pub(crate) fn waiting(&self) -> MutexGuard<'_, Vec<(Arc<str>, Turn)>> {
+    pub(crate) fn waiting(&self) -> MutexGuard<'_, BTreeMap<Arc<str>, Turn>> {
         self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -185,7 +185,7 @@ impl Pairing {
             let records = self.records(&name);
             (name, records)
         });
-        let waiting = self.waiting().clone();
+        let waiting = Vec::from_iter(self.waiting().clone());
         self.names.status(self.link(), topics, &waiting)
     }
 

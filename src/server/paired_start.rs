@@ -1,23 +1,22 @@
 //! Handles a start of a mirror that has a pair. Must not start a topic that the pair has.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use super::changes::Failure;
 use super::mirror_service::MirrorService;
 use crate::coordinator::messages::{refused, unavailable};
 use crate::coordinator::{Pairing, TurnError};
 use crate::wire::error_code::ErrorCode;
 
-/// The error code and the message of a topic or of the whole call.
-type Refused = (ErrorCode, Option<Arc<str>>);
-
 /// A topic, and whether it is started.
-type Outcome = (Arc<str>, Result<(), Refused>);
+type Outcome = (Arc<str>, Result<(), Failure>);
 
 impl MirrorService {
     /// The topics that the mirror selects but has not recorded, because its pair has them or an operator must decide.
     pub(super) fn left_to_pair(&self, pairing: &Pairing) -> Vec<Arc<str>> {
         let mut topics: Vec<Arc<str>> = pairing.their_topics().into_keys().collect();
-        topics.extend(pairing.waiting().iter().map(|(name, _)| Arc::clone(name)));
+        topics.extend(pairing.waiting().keys().cloned());
         let configured = self.configured(&pairing.names.mirror);
         topics.retain(|topic| {
             configured
@@ -34,7 +33,7 @@ impl MirrorService {
         topics: Vec<Arc<str>>,
         seen_offset: Option<i64>,
         dry_run: bool,
-    ) -> Result<Vec<Outcome>, Refused> {
+    ) -> Result<Vec<Outcome>, Failure> {
         let (states, mirror) = (&self.states, &pairing.names.mirror);
         let own = states.start_within_turn(mirror, topics.clone(), seen_offset, dry_run);
         let own = own.await.map_err(unavailable)?;
@@ -50,7 +49,7 @@ impl MirrorService {
             return Ok(outcomes);
         }
         let started = match self.take_by_hand(pairing, others.clone(), dry_run).await {
-            Ok(started) => Ok(started),
+            Ok(started) => Ok(BTreeSet::from_iter(started)),
             Err(TurnError::Unavailable(reason)) => return Err(unavailable(reason)),
             Err(unread @ TurnError::Unread) => Err(format!(
                 "{unread}. Repeat the command then, or remove pair from the file first"

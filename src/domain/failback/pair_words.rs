@@ -1,5 +1,6 @@
 //! The sentences about a pair: the active cluster, and why a topic waits. Must not decide a turn.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use super::turns::{Link, Records, Turn};
@@ -106,8 +107,9 @@ impl Names {
         waiting: &[(Arc<str>, Turn)],
     ) -> PairStatus {
         let (mut at_source, mut at_destination, mut idle) = (Vec::new(), Vec::new(), Vec::new());
+        let undecided: BTreeSet<&str> = waiting.iter().map(|(name, _)| &**name).collect();
         for (name, records) in topics {
-            if waiting.iter().any(|(other, _)| *other == name) {
+            if undecided.contains(&*name) {
                 continue;
             }
             let Some(is_at_source) = records.is_active_at_source() else {

@@ -177,16 +177,14 @@ impl Turns {
             .seen
             .iter()
             .map(|(name, (_, turn))| (Arc::clone(name), *turn));
-        let waiting: Vec<_> = waiting
+        let waiting: BTreeMap<_, _> = waiting
             .filter(|(_, turn)| matches!(turn, Turn::Undecided | Turn::Deleted))
             .collect();
         let before = std::mem::replace(&mut *pairing.waiting(), waiting.clone());
-        self.logged
-            .retain(|name| waiting.iter().any(|(other, _)| other == name));
-        for entry in &waiting {
-            let (topic, turn) = entry;
+        self.logged.retain(|name| waiting.contains_key(name));
+        for (topic, turn) in &waiting {
             // A new copy of the pair looks like this until its record is read.
-            if !before.contains(entry) {
+            if before.get(topic) != Some(turn) {
                 effects.push(Effect::Retry);
             } else if context.coordinates() && self.logged.insert(Arc::clone(topic)) {
                 let reason = pairing.names.reason(*turn, topic);
