@@ -132,6 +132,9 @@
 //! | fetcher | one loop of Fetch requests, for one source broker and one destination broker |
 //! | listener | the port with the mirror calls of KIP-1279, for operators and other processes |
 //! | sidecar, member | one process of truemirror |
+//! | fence | a control record with a raised producer epoch, after which brokers refuse late requests; the first filler is one, and most stops need none |
+//! | write fence | the ACL of `switch --fence`, which denies Write on a source topic |
+//! | pair, turn | two mirrors in opposite directions; the time in which one of them copies a topic |
 //! | foreign writer | another program that writes to a mirrored topic at the destination |
 //!
 //! # Pitfalls
@@ -152,7 +155,7 @@
 //! - **A closed socket with unread bytes is reset**, and the reset removes the last responses. The listener shuts down its half first and reads the
 //!   rest.
 //! - **Somebody can delete the state topic.** Then memory is all that is left: see [`coordinator`].
-//! - **The log says STOPPED before everybody may write.** The ACL that denies writes goes when all partitions of a topic are fenced. Until then
+//! - **The log says STOPPED before everybody may write.** The ACL that denies writes goes when all partitions of a topic have stopped. Until then
 //!   they are shown as STOPPING.
 //! - **A mirror call has its own error names.** Numbers 134 and 136 of KIP-1279 mean something else in Kafka 4.4: `ErrorCode::mirror_name`.
 //!
