@@ -248,9 +248,16 @@ async fn follow(args: &SwitchArgs, id: i32) -> Result<bool, OperateError> {
         }
         sleep(READ_PAUSE).await;
     }
+    let fence = match args.fence || known.options.fence {
+        true => {
+            "WARNING: the write fence may deny writes at the source until a process goes on with the switch. If the destination is lost, \
+             remove the ACLs that deny Write to User:* by hand; kafka-acls.sh --list shows them.\n"
+        }
+        false => "",
+    };
     let text = format!(
         "mirror {mirror}: the outcome of the switch is unknown; its last known step is \"{}\". Do not start clients at the destination.\n\
-         The switch goes on without this command. Check with truemirror describe --mirror {mirror}, or repeat the command.\n",
+         The switch goes on without this command. Check with truemirror describe --mirror {mirror}, or repeat the command.\n{fence}",
         known.step.words(known.options.fence)
     );
     write(host::stderr(), &text).map(|()| false)
