@@ -45,7 +45,7 @@ pub(crate) enum Event {
     Allowed,
     /// Every broker of the source denies writes.
     Fenced,
-    /// The destination has the last commits.
+    /// The destination has the last commits, and the source's coordinators have no open transaction in the topics.
     Committed,
     /// Further topics have joined the switch.
     Added,
@@ -154,7 +154,7 @@ impl Progress {
                 return Task::GiveUp(reason);
             }
             Event::Silent(reason) | Event::Waiting(reason) => {
-                self.step = self.step.min(SwitchStep::Records);
+                self.step = self.step.min(SwitchStep::Commits);
                 self.wait(reason)
             }
             Event::Read { asked_at, logs } if self.step == SwitchStep::Check => {
@@ -246,7 +246,7 @@ impl Progress {
         if self.step == SwitchStep::Compare {
             return Task::Stop;
         }
-        if self.step == SwitchStep::Quiet {
+        if self.step != SwitchStep::Commits {
             self.reason = None;
         }
         self.step = SwitchStep::Commits;
@@ -356,6 +356,22 @@ mod tests {
         let mut switch = at_compare();
         switch.on(Event::Waiting("election".into()), ms(400));
         assert_eq!(read(&mut switch, 500, [10; 3]), Task::CopyCommits);
+    }
+
+    /// Each new step is a record, and hides the reason.
+    #[test]
+    fn commits_that_wait_keep_their_step_and_their_reason() {
+        let mut switch = at_compare();
+        for at in [400, 500] {
+            switch.on(Event::Waiting("open".into()), ms(at));
+            assert_eq!((switch.step(), switch.reason()), (Commits, Some("open")));
+            assert_eq!(read(&mut switch, at, [10; 3]), Task::CopyCommits);
+            assert_eq!((switch.step(), switch.reason()), (Commits, Some("open")));
+        }
+        // The marker of the transaction.
+        assert_eq!(switch.on(Event::Committed, ms(600)), Task::Read);
+        assert_eq!(read(&mut switch, 600, [11, 11, 10]), Task::ReadLater);
+        assert_eq!(switch.step(), Quiet);
     }
 
     #[test]

@@ -1,10 +1,12 @@
-//! The parts of a mirror that a switch needs, and its requests about rights and commits. Must not decide the next step.
+//! The parts of a mirror that a switch needs, and its requests about rights, transactions and commits. Must not decide the next step.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use crate::domain::error_chain::chain;
 use crate::domain::failover::switch::Event;
+use crate::kafka::tools::in_prose;
+use crate::kafka::transactions::open_transactions;
 use crate::sync::configs::ConfigSync;
 use crate::sync::context::MirrorContext;
 use crate::sync::groups::SwitchRounds;
@@ -35,6 +37,22 @@ impl Switcher {
         match self.copy_commits(topics).await {
             Err(obstacle @ Event::Obstacle(_)) => obstacle,
             Ok(_) | Err(_) => Event::Allowed,
+        }
+    }
+
+    /// A transaction without a record, as after a write that the fence has refused, holds back no last stable offset. Its marker would
+    /// land behind the stop, where the way back must copy a record. `topics` is sorted.
+    pub(super) async fn check_transactions(&self, topics: &[Arc<str>]) -> Result<(), Event> {
+        let context = self.context();
+        let open = open_transactions(&context.source, context.request_timeout).await;
+        let mut open = open.map_err(Event::Waiting)?.into_iter();
+        match open.find(|(_, topic)| topics.binary_search(topic).is_ok()) {
+            None => Ok(()),
+            Some((id, topic)) => Err(Event::Waiting(format!(
+                "transactional.id {} has an open transaction in topic {topic} at the source; end the transaction, or wait for its \
+                 transaction.timeout.ms",
+                in_prose(&id)
+            ))),
         }
     }
 

@@ -147,7 +147,12 @@ impl Run<'_> {
                 Err(error) => Event::Obstacle(chain(&error).to_string()),
             },
             Task::CopyCommits => {
-                let copied = switcher.copy_commits(topics).await;
+                // The comparison follows, and sees the markers of all transactions that have ended by now.
+                let (ended, copied) = tokio::join!(
+                    switcher.check_transactions(topics),
+                    switcher.copy_commits(topics)
+                );
+                let copied = ended.and(copied);
                 self.value.warnings.clear();
                 if let Ok(active @ 1..) = copied {
                     self.warn(format!(
@@ -301,12 +306,15 @@ impl Run<'_> {
             }
             let failure = match timeout(LIFT, switcher.fence.lift(&mirrored)).await {
                 Ok(lifted) => lifted.err().map(|error| chain(&error).to_string()),
-                Err(_) => Some("the source does not respond".to_owned()),
+                Err(_) => Some(format!(
+                    "the source does not respond. truemirror describe --mirror {} prints the command that removes the fence",
+                    context.mirror
+                )),
             };
             if let Some(failure) = failure {
                 self.warn(format!(
-                        "the source may still deny writes; truemirror retries to lift the write fence: {failure}"
-                    ));
+                    "the source may still deny writes; truemirror retries to lift the write fence: {failure}"
+                ));
             }
         }
         self.record(SwitchStep::GivenUp, reason.as_deref()).await?;

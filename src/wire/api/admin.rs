@@ -86,6 +86,8 @@ calls! {
     OffsetFetchRequest => OffsetFetchResponse;
     "OffsetCommit" key 8, versions 6..=9, flexible from 8:
     OffsetCommitRequest => OffsetCommitResponse;
+    "DescribeTransactions" key 65, versions 0..=0, flexible from 0:
+    DescribeTransactionsRequest => DescribeTransactionsResponse;
     "ListTransactions" key 66, versions 0..=0, flexible from 0:
     ListTransactionsRequest => ListTransactionsResponse;
     "DescribeShareGroupOffsets" key 90, versions 0..=0, flexible from 0:

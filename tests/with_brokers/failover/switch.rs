@@ -1,12 +1,22 @@
 //! `switch` without a write fence, and `stop --wait`. Must not look into the daemon.
 
+use std::time::Duration;
+
+use kafka_protocol::messages::add_partitions_to_txn_request::AddPartitionsToTxnTopic;
+use kafka_protocol::messages::{
+    AddPartitionsToTxnRequest, EndTxnRequest, FindCoordinatorRequest, InitProducerIdRequest,
+    TopicName, TransactionalId,
+};
+use kafka_protocol::protocol::StrBytes;
+
+use crate::support::client::call;
 use crate::support::daemon::{Daemon, config};
 use crate::support::groups::{commit, commit_as, member, offset};
 use crate::support::kafka::{shared_pair, unique};
 use crate::support::operate::{done, refused};
 use crate::support::poll_until;
-use crate::support::producer::{Load, every_partition, records};
-use crate::support::steps::{arrives, grow, produce, start, wait_in};
+use crate::support::producer::{Load, Producer, ProducerOptions, every_partition, records};
+use crate::support::steps::{arrives, end_of, grow, produce, start, wait_in};
 
 const SWITCH: [&str; 5] = ["switch", "--mirror", "test", "--all", "--yes"];
 
@@ -85,4 +95,63 @@ async fn a_dry_run_names_active_clients_and_a_busy_source_stays_mirrored_until_a
     assert!(printed.contains("1 topic writable"), "{printed}");
     let shown = done(&mut daemon, &["describe"]).await;
     assert!(shown.contains("1 STOPPED"), "{shown}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_switch_waits_for_the_marker_of_a_transaction_without_records() {
+    const LIMIT: Duration = Duration::from_secs(15);
+    let (source, destination) = shared_pair().await;
+    let [topic, name] = ["switch-marker", "switch-writer"].map(unique);
+    source.create_topic(&topic, 1, 1, &[]).await;
+    produce(source, &topic, 0, &records(1, 5)).await;
+    let mut daemon = start(source, destination, &[&topic]);
+    wait_in(&mut daemon, &topic, 0, "MIRRORING").await;
+
+    // librdkafka waits for the coordinator, but cannot add a partition without a record.
+    let options = ProducerOptions::default().transactional(&name);
+    drop(Producer::new(&source.direct_bootstrap(), &options).await);
+    let key = StrBytes::from_string(name);
+    let id = TransactionalId(key.clone());
+    let find = FindCoordinatorRequest::default()
+        .with_key_type(1)
+        .with_key(key);
+    let broker = source.admin(3, &find).await.node_id.0;
+    let init = InitProducerIdRequest::default()
+        .with_transactional_id(Some(id.clone()))
+        .with_transaction_timeout_ms(60_000);
+    let producer = call(source.internal_address(broker), 2, &init, LIMIT)
+        .await
+        .unwrap();
+    assert_eq!(producer.error_code, 0);
+    let added = AddPartitionsToTxnTopic::default()
+        .with_name(TopicName(StrBytes::from_string(topic.clone())))
+        .with_partitions(vec![0]);
+    let add = AddPartitionsToTxnRequest::default()
+        .with_v3_and_below_transactional_id(id.clone())
+        .with_v3_and_below_producer_id(producer.producer_id)
+        .with_v3_and_below_producer_epoch(producer.producer_epoch)
+        .with_v3_and_below_topics(vec![added]);
+    let response = call(source.internal_address(broker), 3, &add, LIMIT)
+        .await
+        .unwrap();
+    let results = &response.results_by_topic_v3_and_below[0].results_by_partition;
+    assert_eq!(results[0].partition_error_code, 0);
+
+    let abort = async {
+        // Without the transaction the switch would be over by then.
+        tokio::time::sleep(Duration::from_secs(5)).await;
+        let end = EndTxnRequest::default()
+            .with_transactional_id(id)
+            .with_producer_id(producer.producer_id)
+            .with_producer_epoch(producer.producer_epoch)
+            .with_committed(false);
+        let response = call(source.internal_address(broker), 3, &end, LIMIT)
+            .await
+            .unwrap();
+        assert_eq!(response.error_code, 0);
+    };
+    let (printed, ()) = tokio::join!(done(&mut daemon, &SWITCH), abort);
+    assert!(!printed.contains("WARNING"), "{printed}");
+    assert_eq!(end_of(destination, &topic).await, 6);
+    arrives(source, destination, &[&topic]).await;
 }

@@ -154,8 +154,9 @@ impl Direction<'_> {
         if mirror.quotas.sync {
             rights.add_on_cluster(&[DESCRIBE_CONFIGS]);
         }
-        // The ACLs of the write fence.
+        // The ACLs of the write fence, and the transactions that have no record yet.
         if self.extras.switch {
+            rights.add(Kind::TransactionalId, &[Scope::All], &[DESCRIBE]);
             rights.add_on_cluster(&[ALTER]);
         }
         if self.extras.drill {
@@ -341,6 +342,7 @@ mod tests {
         let source = vec![
             "Read Describe DescribeConfigs --topic t",
             "Read Describe --topic __mirror_state",
+            "Describe --transactional-id '*'",
             "Alter --cluster",
         ];
         let destination = vec![

@@ -28,6 +28,7 @@ const ORDER: [Operation; 9] = [
 pub(in crate::cli::check) enum Kind {
     Topic,
     Group,
+    TransactionalId,
     /// Its scope is [`Scope::All`].
     Cluster,
 }
@@ -78,6 +79,7 @@ impl Rights {
             match kind {
                 Kind::Topic => words.extend(["--topic", scope.name()]),
                 Kind::Group => words.extend(["--group", scope.name()]),
+                Kind::TransactionalId => words.extend(["--transactional-id", scope.name()]),
                 Kind::Cluster => words.push("--cluster"),
             }
         }
