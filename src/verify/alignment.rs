@@ -276,7 +276,14 @@ impl Request {
         };
         let judged = self.without_removed(ends).await?;
         let from = match first_look(&judged, ahead_by.unwrap_or(ProducerId::NONE)) {
-            InitialCheck::Empty => return Ok(agreed),
+            InitialCheck::Empty => {
+                // The round may never copy a record. Without an epoch, the next round would not count the source's records as shared.
+                if ends.source_log_start_offset < end {
+                    let last = Box::pin(self.source_epoch_before(end)).await?;
+                    agreed.source_epoch = last.unwrap_or(leader_epoch);
+                }
+                return Ok(agreed);
+            }
             InitialCheck::Stop(failure) => return Err(AlignError::Differs(failure)),
             InitialCheck::Below => {
                 agreed.unread = start >= end || self.is_prefix(start).await?;
@@ -312,6 +319,15 @@ impl Request {
             ensure(self.uncompared(&ends).await?)?;
         }
         Ok(agreed)
+    }
+
+    /// The epoch of the source's batch in front of `end`; `None` if the cleaner has removed it.
+    async fn source_epoch_before(&self, end: i64) -> Result<Option<LeaderEpoch>, AlignError> {
+        let (source, partition) = (self.source.clone(), self.partition.clone());
+        let (range, options) = (end.saturating_sub(1)..end, self.options(false));
+        let reader = VisibleReader::new(source, partition, self.source_topic_id, range, options);
+        let batch = reader.sparing().next().await?;
+        Ok(batch.map(|batch| batch.leader_epoch))
     }
 
     /// The transactions that the source has not aborted. A stop reads uncommitted records, so it also takes an aborted transaction for left
