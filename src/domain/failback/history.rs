@@ -156,9 +156,10 @@ impl OwnRound {
         });
     }
 
-    /// The destination has acknowledged the offsets below `end`.
+    /// The destination has acknowledged the offsets below `end`. Without new offsets, the epoch of the comparison still holds.
     pub fn acknowledged(&mut self, end: i64, source_epoch: LeaderEpoch) {
-        if let Some(round) = self.round.as_mut().filter(|_| !self.is_final) {
+        let round = self.round.as_mut().filter(|_| !self.is_final);
+        if let Some(round) = round.filter(|round| round.copied_end != end) {
             (round.copied_end, round.source_epoch) = (end, source_epoch);
         }
     }
@@ -297,6 +298,15 @@ mod tests {
                 "{shared:?}"
             );
         }
+    }
+
+    #[test]
+    fn a_round_that_copies_nothing_keeps_the_epoch_of_its_comparison() {
+        let mut own = OwnRound::default();
+        own.compared(IDS, Shared::default(), (50, 50), EPOCH);
+        own.acknowledged(50, LeaderEpoch::NONE);
+        let stopped = own.stopped(IDS, None, true, 50);
+        assert_eq!(stopped, history(1, 50, 50, Some(50)));
     }
 
     #[test]

@@ -56,7 +56,8 @@ impl Partition {
         let left_out = agreed.left_out.iter().map(|one| one.first_offset).min();
         self.queue.agreed(agreed.source_epoch, agreed.left_out);
         let equal_end = left_out.or(agreed.source_ends_at).unwrap_or(log_end);
-        let (ids, shared, epoch) = (self.ids(), self.shared(cx), self.queue.cursor_epoch());
+        // The queue may drop this epoch. If the round copies no batch, the way back has no other proof that the records were copied.
+        let (ids, shared, epoch) = (self.ids(), self.shared(cx), agreed.source_epoch);
         self.own.compared(ids, shared, (equal_end, log_end), epoch);
         if left_out.is_some() {
             self.own.finish();
