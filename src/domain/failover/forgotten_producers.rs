@@ -55,6 +55,12 @@ pub(crate) fn deleted(watch: &mut SourceWatch) {
     }
 }
 
+/// Rotates sorted `logs` so that they begin at `first`. Rounds with a time limit then reach every log.
+pub(crate) fn go_on_at<T, K: Ord>(logs: &mut [T], first: Option<&K>, name: impl Fn(&T) -> &K) {
+    let before = logs.partition_point(|log| Some(name(log)) < first);
+    logs.rotate_left(before);
+}
+
 /// What a later mirror does with a partition that this mirror has stopped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Successor {
@@ -244,6 +250,20 @@ mod tests {
             end,
             records,
             first_offset,
+        }
+    }
+
+    #[test]
+    fn a_round_begins_where_the_last_one_ended() {
+        for (first, expected) in [
+            (None, [1, 3, 5]),
+            (Some(3), [3, 5, 1]),
+            (Some(4), [5, 1, 3]),
+            (Some(6), [1, 3, 5]),
+        ] {
+            let mut logs = [1_i32, 3, 5];
+            go_on_at(&mut logs, first.as_ref(), |log| log);
+            assert_eq!(logs, expected, "{first:?}");
         }
     }
 

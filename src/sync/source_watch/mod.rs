@@ -3,7 +3,7 @@
 
 mod reads;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -17,7 +17,7 @@ use crate::config::NameFilter;
 use crate::coordinator::Upstream;
 use crate::domain::error_chain::chain;
 use crate::domain::failover::forgotten_producers::{
-    Look, Successor, add_producers, aged, deleted, listed,
+    Look, Successor, add_producers, aged, deleted, go_on_at, listed,
 };
 use crate::domain::state_topic::source_watch::{LateWrites, SourceWatch};
 use crate::domain::state_topic::state::{DesiredState, PartitionState};
@@ -32,7 +32,7 @@ use crate::wire::error_code::ErrorCode;
 /// The least time between two passes over the read model.
 const SPACING: Duration = Duration::from_millis(200);
 
-/// The reads of one round end after this time. The next round counts the rest.
+/// The reads of one round end after this time. The next round begins with the rest.
 const READ_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The logs that are read at the same time.
@@ -50,6 +50,7 @@ pub(crate) async fn run(context: MirrorContext, filter: NameFilter, upstream: Up
         upstream,
         since: BTreeMap::new(),
         missing: BTreeSet::new(),
+        first_read: None,
     };
     tokio::select! {
         biased;
@@ -66,6 +67,8 @@ struct WatchJob {
     since: BTreeMap<Arc<str>, Instant>,
     /// The topics that the source did not have when it was last asked.
     missing: BTreeSet<Arc<str>>,
+    /// Where the time of a round last ran out.
+    first_read: Option<TopicPartition>,
 }
 
 /// A topic in one round.
@@ -160,9 +163,13 @@ impl WatchJob {
         if has_news(round, &ends) {
             self.upstream.catch_up(source).await;
         }
-        let looks = self.looks(round, &ends);
-        let mut reads = Vec::new();
+        let mut looks = self.looks(round, &ends);
+        go_on_at(&mut looks, self.first_read.as_ref(), |(log, _)| {
+            &log.partition
+        });
+        let (mut reads, mut unread) = (Vec::new(), VecDeque::new());
         for (log, look) in looks {
+            unread.push_back(log.partition.clone());
             reads.push(async move {
                 let sample = Box::pin(log.sample(&look)).await;
                 (log.partition, look, sample)
@@ -171,6 +178,8 @@ impl WatchJob {
         let mut reads = stream::iter(reads).buffer_unordered(READ_AT_ONCE);
         let (deadline, mut unnamed) = (Instant::now() + READ_TIMEOUT, BTreeSet::new());
         while let Ok(Some((partition, look, sample))) = timeout_at(deadline, reads.next()).await {
+            // Reads end in another order. By their number, a log that never responds cannot hold up the next round too.
+            unread.pop_front();
             let sample = match sample {
                 Ok(sample) => sample,
                 Err(error) => {
@@ -190,6 +199,9 @@ impl WatchJob {
             } else {
                 unnamed.extend(add_producers(&mut topic.watch, &sample));
             }
+        }
+        if let Some(next) = unread.pop_front() {
+            self.first_read = Some(next);
         }
         self.name_producers(round, unnamed.into_iter().collect())
             .await;
