@@ -109,7 +109,10 @@ impl Service for MirrorService {
                 // A source that is gone for good must not prevent the deletion.
                 let is_reachable = shown.is_some_and(|shown| shown.source.reachable);
                 if let Some(fence) = fence.as_ref().filter(|_| is_reachable) {
-                    let message = format!("remove the write fence first: {fence}");
+                    let message = format!(
+                        "the source still has the write fence. For a failback, start the mirror in the other direction first: it takes \
+                         the fence over. Remove the fence yourself only if no mirror will copy back: {fence}"
+                    );
                     let code = ErrorCode::CLUSTER_MIRROR_NOT_EMPTY;
                     return DeleteClusterMirrorResponse::refused(code, Some(message.into()));
                 }

@@ -54,7 +54,9 @@ async fn a_producer_is_refused_from_the_switch_to_the_switch_back() {
     forth.wait_logged(&["WARN", "write fence", &command]).await;
     let shown = done(&mut forth, &["describe"]).await;
     assert!(shown.contains(&command), "{shown}");
-    refused(&mut forth, &["delete", "--mirror", "test"], &command).await;
+    for remedy in ["start the mirror in the other direction", command.as_str()] {
+        refused(&mut forth, &["delete", "--mirror", "test"], remedy).await;
+    }
 
     produce(standby, &topic, 0, &records(2, 10)).await;
     let way_back = config(&plain, &secured, &[&topic], &login("destination"));
