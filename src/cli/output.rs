@@ -3,6 +3,8 @@
 use comfy_table::{CellAlignment, ContentArrangement, Table, presets};
 use serde::Serialize;
 
+pub(super) use crate::domain::names::abridged;
+
 /// A table without borders, at most as wide as the terminal. The columns in `right` are aligned to the right.
 pub(super) fn plain_table(header: &[&str], right: &[usize]) -> Table {
     let mut table = Table::new();
@@ -33,13 +35,4 @@ pub(super) fn to_json(document: &impl Serialize) -> String {
 /// "1 topic", "2 topics".
 pub(super) fn counted(count: usize, noun: &str) -> String {
     format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
-}
-
-/// The first `most` names, and the number of the other names.
-pub(super) fn abridged(names: &[impl AsRef<str>], most: usize) -> String {
-    let first: Vec<&str> = names.iter().take(most).map(AsRef::as_ref).collect();
-    match names.len().saturating_sub(most) {
-        0 => first.join(", "),
-        more => format!("{} and {more} more", first.join(", ")),
-    }
 }

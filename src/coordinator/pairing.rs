@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use tokio::sync::Semaphore;
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 
 use super::model::ReadModel;
 use super::upstream::Upstream;
@@ -17,16 +17,11 @@ use crate::domain::state_topic::state::DesiredState;
 use crate::domain::state_topic::values::{MirrorPartition, TopicValue};
 use crate::domain::status::PairStatus;
 use crate::domain::topics::read_only::is_probe;
-use crate::domain::types::TopicPartition;
 use crate::kafka::cluster::{Cluster, Metadata, Topics};
-use crate::kafka::group_offsets::logs;
 use crate::wire::error_code::ErrorCode;
 
 /// The time limit for a fact about the source. A command waits for it.
 const TIMEOUT: Duration = Duration::from_secs(3);
-
-/// The pause between two looks at the position of the reader. A batch without state records wakes nobody.
-const READ_PAUSE: Duration = Duration::from_millis(10);
 
 /// A mirror that has a pair.
 #[derive(Debug)]
@@ -230,29 +225,10 @@ impl Pairing {
 
     /// Waits until [`Self::records`] has all that the source's state topic has now. False if that is not certain in time.
     pub(crate) async fn read_to_end(&self) -> bool {
-        let Some(there) = self.upstream.model() else {
+        if self.upstream.model().is_none() {
             return self.is_absent_now().await == Some(true) && self.link() == Link::NeverRan;
-        };
-        let reading = async {
-            let name = &self.names.state_topic;
-            let partitions: Vec<_> = (0..there.partitions())
-                .map(|index| TopicPartition::new(name, index))
-                .collect();
-            let (logs, _) = logs(&self.source, partitions.clone(), TIMEOUT).await;
-            if logs.len() < partitions.len() {
-                self.source.request_refresh();
-                return false;
-            }
-            while !there.is_loaded()
-                || logs
-                    .iter()
-                    .any(|(name, log)| there.end(name.partition) < *log.end())
-            {
-                sleep(READ_PAUSE).await;
-            }
-            true
-        };
-        timeout(TIMEOUT, Box::pin(reading)).await == Ok(true)
+        }
+        self.upstream.read_to_end(&self.source, TIMEOUT).await
     }
 }
 

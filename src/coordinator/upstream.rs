@@ -3,7 +3,7 @@
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
 use super::ReadModel;
 use super::earlier::Earlier;
@@ -17,6 +17,9 @@ use crate::kafka::group_offsets::logs;
 
 /// How long a reader of configs waits for the newest records of the source's state topic.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The pause between two looks at the position of the reader. A batch without state records wakes nobody.
+const READ_PAUSE: Duration = Duration::from_millis(10);
 
 /// The state topic of a mirror's source, once the source is known to have one. Clones share it.
 #[derive(Clone, Debug, Default)]
@@ -41,22 +44,36 @@ impl Upstream {
     /// Waits until the model has the records that the state topic has now, at most for [`CATCH_UP_TIMEOUT`]. A source that dies meanwhile
     /// ends the wait too, so the caller must reach the source again before it records a config.
     pub(crate) async fn catch_up(&self, source: &Cluster) {
-        let Some(SourceStateTopic { name, model }) =
-            self.0.get().filter(|topic| topic.model.is_loaded())
-        else {
-            return;
+        if self.model().is_some_and(ReadModel::is_loaded) {
+            self.read_to_end(source, CATCH_UP_TIMEOUT).await;
+        }
+    }
+
+    /// Waits until the model has the records that the state topic has now. False if that is not certain within `limit`.
+    pub(super) async fn read_to_end(&self, source: &Cluster, limit: Duration) -> bool {
+        let Some(SourceStateTopic { name, model }) = self.0.get() else {
+            return false;
         };
         let reading = async {
-            let mut changes = model.watch();
-            let partitions = (0..model.partitions()).map(|index| TopicPartition::new(name, index));
-            let (logs, _) = logs(source, partitions, CATCH_UP_TIMEOUT).await;
-            let is_behind = || {
-                logs.iter()
+            let partitions: Vec<_> = (0..model.partitions())
+                .map(|index| TopicPartition::new(name, index))
+                .collect();
+            let count = partitions.len();
+            let (logs, _) = logs(source, partitions, limit).await;
+            let is_complete = logs.len() >= count;
+            if !is_complete {
+                source.request_refresh();
+            }
+            while !model.is_loaded()
+                || logs
+                    .iter()
                     .any(|(name, log)| model.end(name.partition) < *log.end())
-            };
-            while is_behind() && changes.changed().await.is_ok() {}
+            {
+                sleep(READ_PAUSE).await;
+            }
+            is_complete
         };
-        timeout(CATCH_UP_TIMEOUT, Box::pin(reading)).await.ok();
+        timeout(limit, Box::pin(reading)).await == Ok(true)
     }
 
     /// By partition: what later mirrors do with a topic that `mirror` has stopped. `here` is the state topic of its destination, the

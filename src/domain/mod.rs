@@ -8,6 +8,7 @@ pub mod error_chain;
 pub(crate) mod failback;
 pub(crate) mod failover;
 pub mod groups;
+pub(crate) mod names;
 pub mod partition;
 pub(crate) mod records;
 #[cfg(test)]

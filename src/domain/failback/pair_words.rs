@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use super::turns::{Link, Records, Turn};
+use crate::domain::names::abridged;
 use crate::domain::status::PairStatus;
 
 /// The most topics that a sentence names.
@@ -146,13 +147,16 @@ impl Names {
                 Some("both"),
                 format!(
                     "Both clusters are active: {source} for {}; {destination} for {}.",
-                    listed(&at_source),
-                    listed(&at_destination)
+                    abridged(&at_source, NAMED),
+                    abridged(&at_destination, NAMED)
                 ),
             ),
         };
         if !idle.is_empty() {
-            summary.push_str(&format!(" Neither mirror copies {} now.", listed(&idle)));
+            summary.push_str(&format!(
+                " Neither mirror copies {} now.",
+                abridged(&idle, NAMED)
+            ));
         }
         for turn in [Turn::Undecided, Turn::Deleted] {
             let names = waiting.iter().filter(|(_, found)| *found == turn);
@@ -164,7 +168,7 @@ impl Names {
             };
             summary.push_str(&format!(
                 " Neither mirror copies {}: {reason}.",
-                listed(&names)
+                abridged(&names, NAMED)
             ));
         }
         if let Some(fault) = self.sentence(link) {
@@ -176,14 +180,6 @@ impl Names {
             is_well: link == Link::Mutual && idle.is_empty() && waiting.is_empty(),
             summary,
         }
-    }
-}
-
-fn listed(names: &[Arc<str>]) -> String {
-    let first: Vec<&str> = names.iter().take(NAMED).map(|name| &**name).collect();
-    match names.len().saturating_sub(NAMED) {
-        0 => first.join(", "),
-        more => format!("{} and {more} more", first.join(", ")),
     }
 }
 
