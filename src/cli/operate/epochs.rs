@@ -14,8 +14,12 @@ use crate::wire::mirror_rpc::{
 /// Names in one line.
 const NAMED: usize = 20;
 
-/// The forecast for the selected topics of a mirror, as lines with final line feeds.
-pub(super) async fn forecast(args: &ServerArgs, mirror: &str, selection: &Selection) -> String {
+/// The partitions of the selected topics, or the line that says why they are unknown.
+async fn fetch(
+    args: &ServerArgs,
+    mirror: &str,
+    selection: &Selection,
+) -> Result<Vec<EpochForecastPartition>, String> {
     let request = DescribeClusterMirrorsRequest {
         mirror_names: vec![Arc::from(mirror)],
         epoch_forecast: true,
@@ -26,31 +30,63 @@ pub(super) async fn forecast(args: &ServerArgs, mirror: &str, selection: &Select
         .await
         .map(|mut response| response.epoch_forecasts.pop())
     {
-        Ok(Some(mut forecast)) => match forecast.error_message {
+        Ok(Some(forecast)) => match forecast.error_message {
             Some(reason) => reason.to_string(),
             None => {
-                let partitions = &mut forecast.partitions;
+                let mut partitions = forecast.partitions;
                 partitions.retain(|one| selection.means(&one.topic_name));
-                return text(partitions);
+                return Ok(partitions);
             }
         },
         Ok(None) => {
             "the process at --server has an older version, or no such mirror in its configuration"
                 .to_owned()
         }
-        Err(error) => error.to_string(),
+        Err(error) => error.first_line(),
     };
-    format!("leader epochs: no forecast: {reason}\n")
+    Err(format!("leader epochs: no forecast: {reason}"))
+}
+
+/// The forecast for the selected topics of a mirror, as lines with final line feeds.
+pub(super) async fn forecast(args: &ServerArgs, mirror: &str, selection: &Selection) -> String {
+    match fetch(args, mirror, selection).await {
+        Ok(partitions) => text(&partitions),
+        Err(line) => line + "\n",
+    }
+}
+
+/// Only the warnings of the forecast. A stopped topic has no forecast, so call this before the stop.
+pub(super) async fn warnings(args: &ServerArgs, mirror: &str, selection: &Selection) -> String {
+    let lines = match fetch(args, mirror, selection).await {
+        Ok(partitions) => inexact_lines(&partitions),
+        Err(line) => vec![line],
+    };
+    let lines = lines.iter();
+    lines
+        .flat_map(|line| ["WARNING: ", line.as_str(), "\n"])
+        .collect()
 }
 
 fn text(partitions: &[EpochForecastPartition]) -> String {
     let steps = partitions.iter().map(|one| one.steps);
     let rising = steps.clone().filter(|steps| *steps > 0).count();
-    let mut lines = vec![format!(
-        "leader epochs: would rise in {rising} of {}, which adds about {:.0} s (estimate)",
+    let mut lines = inexact_lines(partitions);
+    if lines.is_empty() {
+        lines.push(
+            "running consumers at the end of the copy or ahead of it would go on exactly"
+                .to_owned(),
+        );
+    }
+    format!(
+        "leader epochs: would rise in {rising} of {}, which adds about {:.0} s (estimate)\n{}\n",
         counted(partitions.len(), "partition"),
-        time(steps).as_secs_f64()
-    )];
+        time(steps).as_secs_f64(),
+        lines.join("\n")
+    )
+}
+
+/// One line for each topic and reason that keeps running consumers from going on exactly.
+fn inexact_lines(partitions: &[EpochForecastPartition]) -> Vec<String> {
     let mut inexact: BTreeMap<(&str, String), Vec<&EpochForecastPartition>> = BTreeMap::new();
     for one in partitions {
         let reason = match (&one.obstacle, one.repeated_offsets) {
@@ -64,12 +100,7 @@ fn text(partitions: &[EpochForecastPartition]) -> String {
             .or_default()
             .push(one);
     }
-    if inexact.is_empty() {
-        lines.push(
-            "running consumers at the end of the copy or ahead of it would go on exactly"
-                .to_owned(),
-        );
-    }
+    let mut lines = Vec::new();
     for ((topic, reason), all) in inexact {
         let name = |one: &&EpochForecastPartition| match (&one.obstacle, one.repeated_offsets) {
             (None, offsets @ 1..) => format!("{} ({offsets} offsets)", one.partition_index),
@@ -82,7 +113,7 @@ fn text(partitions: &[EpochForecastPartition]) -> String {
             abridged(&names, NAMED)
         ));
     }
-    lines.join("\n") + "\n"
+    lines
 }
 
 /// The message about accepted topics whose stop does not raise the epochs, if there are any.
@@ -130,5 +161,6 @@ mod tests {
              the source\n"
         );
         assert!(text(&partitions[..1]).ends_with("would go on exactly\n"));
+        assert!(inexact_lines(&partitions[..1]).is_empty());
     }
 }

@@ -108,10 +108,11 @@ pub enum OperateError {
     /// The file of --command-config has errors.
     #[error(transparent)]
     Config(#[from] ConfigErrors),
-    /// `stop` without a terminal and without `--yes`.
+    /// `stop` or `switch` without a terminal and without `--yes`.
     #[error(
-        "stop is one-way: to continue a stopped topic later, you need a failback first (pause is reversible). \
-         There is no terminal for the confirmation: add --yes to stop the topics, or --dry-run to see the effect."
+        "this command makes the copies ordinary, writable topics. That is one-way: only a mirror in the other direction leads back \
+         (pause is reversible). \
+         There is no terminal for the confirmation: add --yes to go on, or --dry-run to see the effect."
     )]
     NoConsent,
     /// A failover now would lose more than the command line allows.

@@ -19,6 +19,10 @@ impl TopicCommand<'_> {
             return Err(OperateError::NoConsent);
         }
         let (resolved, described) = self.resolve().await?;
+        if self.raise_epochs && !self.dry_run {
+            let text = Box::pin(epochs::warnings(self.server, self.mirror, &self.selection)).await;
+            write(host::stderr(), &text)?;
+        }
         if needs_consent {
             let (topics, loss) = self.expected_loss(&resolved.topics).await;
             if topics.is_empty() {

@@ -15,7 +15,9 @@ use super::topics::TopicArgs;
 use super::writable::until_writable;
 use crate::cli::output::{abridged, counted};
 use crate::cli::selection::Selection;
-use crate::domain::state_topic::switch::{SwitchOptions, SwitchStep, SwitchValue};
+use crate::domain::state_topic::switch::{
+    IS_PAUSED, SwitchOptions, SwitchStep, SwitchValue, WAS_STOPPED,
+};
 use crate::host;
 use crate::kafka::connect::Address;
 use crate::kafka::dial::Secured;
@@ -76,11 +78,15 @@ pub async fn switch(args: &SwitchArgs) -> Result<bool, OperateError> {
     if needs_consent && !io::stdin().is_terminal() {
         return Err(OperateError::NoConsent);
     }
+    let selection = Selection::new(&args.topics.topics, args.topics.all);
+    if args.raise_epochs && args.yes && !args.dry_run {
+        let text = Box::pin(epochs::warnings(&args.server, mirror, &selection)).await;
+        write(host::stderr(), &text)?;
+    }
     let mut result = send(args, args.dry_run || needs_consent).await?;
     if result.id == 0 && !result.topics.is_empty() {
         write(host::stdout(), &checked(args, &result))?;
         if args.raise_epochs {
-            let selection = Selection::new(&args.topics.topics, args.topics.all);
             let text = Box::pin(epochs::forecast(&args.server, mirror, &selection)).await;
             write(host::stdout(), &text)?;
         }
@@ -320,9 +326,16 @@ fn given_up(mirror: &str, switch: &SwitchValue) -> String {
         true => " The write fence is lifted.",
         false => "",
     };
+    let reason = switch.reason.as_deref().unwrap_or("no reason is known");
+    let mirroring = if reason.ends_with(IS_PAUSED) {
+        format!("Paused topics are not copied until truemirror resume --mirror {mirror} --all")
+    } else if reason.ends_with(WAS_STOPPED) {
+        "Stopped topics are no longer copied".to_owned()
+    } else {
+        "Mirroring goes on".to_owned()
+    };
     format!(
-        "mirror {mirror}: the switch {outcome}: {}\n{}Mirroring goes on, and the clients of mirrored topics stay at the source.{fence}\n",
-        switch.reason.as_deref().unwrap_or("no reason is known"),
+        "mirror {mirror}: the switch {outcome}: {reason}\n{}{mirroring}, and the clients of mirrored topics stay at the source.{fence}\n",
         warnings(switch)
     )
 }
@@ -330,6 +343,22 @@ fn given_up(mirror: &str, switch: &SwitchValue) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_topics_that_are_still_copied_are_said_to_go_on() {
+        for (state, words) in [
+            (IS_PAUSED, "until truemirror resume --mirror east --all"),
+            (WAS_STOPPED, "no longer copied"),
+            ("is FAILED", "Mirroring goes on"),
+        ] {
+            let switch = SwitchValue {
+                reason: Some(format!("topic orders {state}").into()),
+                ..SwitchValue::default()
+            };
+            let text = given_up("east", &switch);
+            assert!(text.contains(words), "{text}");
+        }
+    }
 
     #[test]
     fn each_step_is_printed_once_also_if_the_switch_goes_back() {

@@ -3,6 +3,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+/// The ends of the reasons of a switch whose topic another command has changed.
+pub(crate) const IS_PAUSED: &str = "is paused; resume it first";
+pub(crate) const WAS_STOPPED: &str = "was stopped by another command";
+
 /// A step of a switch, in their order. A switch can be given up before [`SwitchStep::Stop`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 #[non_exhaustive]

@@ -31,7 +31,9 @@ enum Victim {
 
 /// True if the switch was refused or given up. After other failures of the command it may still run.
 fn has_given_up(outcome: &Outcome) -> bool {
-    outcome.errors.contains("Mirroring goes on")
+    outcome
+        .errors
+        .contains("the clients of mirrored topics stay at the source")
 }
 
 impl<'w> Operator<'w> {

@@ -13,6 +13,7 @@ use tokio::time::{sleep, timeout};
 use tracing::debug;
 
 pub(crate) use self::forecast::forecast;
+pub(crate) use self::survey::missing_right;
 use super::context::MirrorContext;
 use crate::domain::state_topic::values::Raise;
 

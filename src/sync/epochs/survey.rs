@@ -74,6 +74,21 @@ pub(super) fn replicas(context: &MirrorContext, controller: Connection) -> Repli
     }
 }
 
+/// The missing right for elections with its remedy, if the destination says that it is missing.
+pub(crate) async fn missing_right(context: &MirrorContext) -> Option<String> {
+    let controller = controller(context).await.ok()?;
+    missing_right_at(context, &controller).await
+}
+
+async fn missing_right_at(context: &MirrorContext, controller: &Connection) -> Option<String> {
+    let cluster = describe_cluster(controller, TIMEOUT).await.ok()?;
+    lacks(cluster.cluster_authorized_operations, ALTER).then(|| {
+        let tools = context.destination.tools();
+        let remedy = tools.remedy(&["Alter"], &["--cluster"]);
+        format!("elections need Alter on the cluster; {remedy}")
+    })
+}
+
 /// The mirrored partitions of these topics. Leaves out topics that the destination does not have.
 pub(super) async fn survey(
     context: &MirrorContext,
@@ -100,12 +115,9 @@ async fn read(
     let source = source.ok().and_then(Result::ok).unwrap_or_default();
     let mut all = compare(context, records, &source.topics, &destination.topics);
     let controller = controller?;
-    let rights = describe_cluster(&controller, TIMEOUT).await;
-    if rights.is_ok_and(|cluster| lacks(cluster.cluster_authorized_operations, ALTER)) {
-        let tools = context.destination.tools();
-        let remedy = tools.remedy(&["Alter"], &["--cluster"]);
+    if let Some(missing) = missing_right_at(context, &controller).await {
         for one in all.values_mut() {
-            one.barrier = Some(format!("elections need Alter on the cluster; {remedy}"));
+            one.barrier = Some(missing.clone());
         }
         return Ok(all);
     }

@@ -5,10 +5,12 @@ use std::sync::Arc;
 
 use crate::domain::error_chain::chain;
 use crate::domain::failover::switch::Event;
+use crate::domain::state_topic::switch::SwitchOptions;
 use crate::kafka::tools::in_prose;
 use crate::kafka::transactions::open_transactions;
 use crate::sync::configs::ConfigSync;
 use crate::sync::context::MirrorContext;
+use crate::sync::epochs::missing_right;
 use crate::sync::groups::SwitchRounds;
 use crate::sync::jobs::RoundError;
 use crate::sync::listing::Lister;
@@ -29,10 +31,17 @@ impl Switcher {
         &self.lister.context
     }
 
-    /// Checks the rights for the write fence and for the commits. The round of groups is one that the mirror makes anyway.
-    pub(super) async fn check_rights(&self, topics: &[Arc<str>], fence: bool) -> Event {
-        if fence && let Err(error) = self.fence.check(topics).await {
+    /// Checks the rights for the write fence, the elections and the commits. The round of groups is one that the mirror makes anyway.
+    pub(super) async fn check_rights(&self, topics: &[Arc<str>], options: &SwitchOptions) -> Event {
+        if options.fence
+            && let Err(error) = self.fence.check(topics).await
+        {
             return Event::Obstacle(chain(&error).to_string());
+        }
+        if options.raise_epochs
+            && let Some(missing) = Box::pin(missing_right(self.context())).await
+        {
+            return Event::Obstacle(format!("--raise-epochs: {missing}"));
         }
         match self.copy_commits(topics).await {
             Err(obstacle @ Event::Obstacle(_)) => obstacle,

@@ -11,6 +11,7 @@ use super::context::Switcher;
 use super::logs::{by_leader, offsets};
 use crate::domain::error_chain::chain;
 use crate::domain::failover::switch::{Event, Progress, Task};
+use crate::domain::names::abridged;
 use crate::domain::state_topic::switch::{SwitchOptions, SwitchStep};
 use crate::domain::types::TopicPartition;
 use crate::kafka::cluster::Lane;
@@ -33,11 +34,8 @@ const WATCH: Duration = Duration::from_secs(1);
 const RECENT_MS: i64 = 60_000;
 
 fn listed(names: &BTreeSet<Arc<str>>) -> String {
-    let first: Vec<&str> = names.iter().take(5).map(|name| &**name).collect();
-    match names.len().saturating_sub(first.len()) {
-        0 => first.join(", "),
-        more => format!("{} and {more} more", first.join(", ")),
-    }
+    let names: Vec<&str> = names.iter().map(|name| &**name).collect();
+    abridged(&names, 5)
 }
 
 impl Switcher {
@@ -84,7 +82,7 @@ impl Switcher {
                 Ok::<_, Event>(Event::Read { asked_at, logs })
             };
             let event = match task {
-                Task::CheckRights => self.check_rights(topics, options.fence).await,
+                Task::CheckRights => self.check_rights(topics, options).await,
                 _ => read.await.unwrap_or_else(|event| event),
             };
             task = progress.on(event, begun.elapsed());

@@ -13,6 +13,7 @@ use crate::domain::error_chain::chain;
 use crate::domain::failover::source_liveness::SILENT;
 use crate::domain::failover::switch::{Ends, Event, Logs};
 use crate::domain::state_topic::state::{DesiredState, PartitionState};
+use crate::domain::state_topic::switch::{IS_PAUSED, WAS_STOPPED};
 use crate::domain::state_topic::values::MirrorPartition;
 use crate::domain::topics::desired::TopicGate;
 use crate::domain::types::{BrokerId, LeaderEpoch, TopicPartition};
@@ -118,8 +119,8 @@ impl Switcher {
             let state = match record.filter(|one| !one.is_copied() && one.claim.is_none()) {
                 None => continue,
                 Some(record) => match record.desired {
-                    DesiredState::Paused => "is paused; resume it first",
-                    DesiredState::Stopped => "was stopped by another command",
+                    DesiredState::Paused => IS_PAUSED,
+                    DesiredState::Stopped => WAS_STOPPED,
                     DesiredState::Mirroring => "is being recreated or truncated",
                 },
             };

@@ -1,21 +1,27 @@
 //! Carries out one switch from its record: does the tasks, and records each step before its effect. Must not decide when the copy is
 //! complete: `domain::failover::switch` does.
 
+use std::collections::BTreeMap;
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::{StreamExt, stream};
 use tokio::time::{Instant, sleep, timeout};
 use tracing::{info, warn};
 
 use super::context::Switcher;
 use super::logs::offsets;
 use crate::coordinator::Unavailable;
+use crate::domain::append::is_of_truemirror;
 use crate::domain::error_chain::chain;
 use crate::domain::failover::switch::{Event, Progress, Task};
 use crate::domain::shard::StopOptions;
 use crate::domain::state_topic::state::{DesiredState, PartitionState};
 use crate::domain::state_topic::switch::{SwitchStep, SwitchValue};
+use crate::domain::types::TopicPartition;
 use crate::kafka::offsets::OffsetKind;
+use crate::verify::alignment::writer_at;
 use crate::wire::mirror_rpc::ALL_TOPICS;
 
 /// The pause between two readings of ends or states.
@@ -32,6 +38,12 @@ const LIFT: Duration = Duration::from_secs(10);
 
 /// The time limit of the last reading of the source. The destination is writable, and the operator waits.
 const LAST_READING: Duration = Duration::from_secs(2);
+
+/// The logs that the last reading reads at the same time.
+const READ_AT_ONCE: usize = 8;
+
+/// The offsets that partitions of the source have got since the stop.
+type Grown = BTreeMap<TopicPartition, Range<i64>>;
 
 /// The time since the start of a switch: the recorded time, and then the time on the clock of this process.
 #[derive(Clone, Copy, Debug)]
@@ -138,9 +150,7 @@ impl Run<'_> {
                 // The last copy of configs comes before the fence, so that producers do not wait for it.
                 let all = topics.iter().cloned().collect();
                 switcher.configs.clone().last_round(&all).await;
-                switcher
-                    .check_rights(topics, self.value.options.fence)
-                    .await
+                switcher.check_rights(topics, &self.value.options).await
             }
             Task::Fence => match switcher.fence.set(topics).await {
                 Ok(()) => Event::Fenced,
@@ -273,19 +283,52 @@ impl Run<'_> {
         let names: Vec<_> = keys.iter().map(|key| key.partition.clone()).collect();
         let limit = context.request_timeout;
         let ends = offsets(&context.source, &names, OffsetKind::LogEnd, limit).await?;
-        let mut late = keys.iter().filter_map(|key| {
+        let grown = keys.iter().filter_map(|key| {
             let stopped_at = model.last_mirror(key)?.last_mirror_offset;
-            let is_late = (0..*ends.get(&key.partition)?).contains(&stopped_at);
-            is_late.then_some((&key.partition, stopped_at))
+            let end = *ends.get(&key.partition)?;
+            let has_grown = (0..end).contains(&stopped_at);
+            has_grown.then(|| (key.partition.clone(), stopped_at..end))
         });
-        let first = late.next();
-        Ok(first.map(|(name, offset)| {
+        let grown: Grown = grown.collect();
+        let late = Box::pin(self.without_copies(grown)).await?;
+        Ok(late.first().map(|(name, offset)| {
             format!(
                 "the source has got records after the stop, in {name} from offset {offset} and in {} more partitions. The destination \
                  does not have them; stop their producer",
-                late.count()
+                late.len().saturating_sub(1)
             )
         }))
+    }
+
+    /// Clients can already write at the destination, and the pair copies their records to the source. Returns the other partitions,
+    /// each with its first new offset.
+    async fn without_copies(&self, grown: Grown) -> Result<Vec<(TopicPartition, i64)>, String> {
+        let context = self.switcher.context();
+        let names: Vec<_> = grown.keys().cloned().collect();
+        let (kind, limit) = (OffsetKind::LogEnd, context.request_timeout);
+        let ends = offsets(&context.destination, &names, kind, limit).await;
+        let (ends, mut reads) = (ends.unwrap_or_default(), Vec::new());
+        for (name, new) in grown {
+            // A copy is never ahead of its original, so such a log needs no read.
+            let is_ahead = ends.get(&name).is_some_and(|end| *end < new.end);
+            let record = context.states.model().topic(&context.mirror, &name.topic);
+            let topic_id = record.unwrap_or_default().source_topic_id;
+            reads.push(async move {
+                let writer = match is_ahead {
+                    true => Ok(None),
+                    false => Box::pin(writer_at(&context.source, &name, topic_id, new.start)).await,
+                };
+                (name, new.start, writer)
+            });
+        }
+        let (mut reads, mut late) = (stream::iter(reads).buffered(READ_AT_ONCE), Vec::new());
+        while let Some((name, offset, writer)) = reads.next().await {
+            let writer = writer.map_err(|error| chain(&error).to_string())?;
+            if !writer.is_some_and(is_of_truemirror) {
+                late.push((name, offset));
+            }
+        }
+        Ok(late)
     }
 
     /// Lifts the write fence. It stays on stopped topics, whose copies are writable.

@@ -695,10 +695,13 @@ async fn a_stop_fails_if_the_server_does_not_confirm_that_it_raises_the_epochs()
         outcome.stdout.starts_with("orders: stopping\n"),
         "{outcome:?}"
     );
+    let (warning, rest) = outcome.stderr.split_once('\n').unwrap();
     assert!(
-        outcome
-            .stderr
-            .starts_with("--raise-epochs has no effect on orders: "),
+        warning.starts_with("WARNING: leader epochs: no forecast: "),
+        "{outcome:?}"
+    );
+    assert!(
+        rest.starts_with("--raise-epochs has no effect on orders: "),
         "{outcome:?}"
     );
     assert!(service.asked()[0].contains("raise_epochs: true"));
@@ -751,6 +754,17 @@ async fn stop_without_a_terminal_needs_consent() {
             "orders: stopping\nmirror east: 1 topic stopping; topics are writable when truemirror describe shows STOPPED\n"
         )
     );
+}
+
+#[tokio::test]
+async fn switch_without_a_terminal_needs_consent() {
+    let mut listeners = Listeners::default();
+    let (server, service) = listeners.start().await;
+    let outcome = run(server, "switch --mirror east --all").await;
+    assert_eq!(outcome.code, 2, "{outcome:?}");
+    assert!(outcome.stderr.contains("--yes"), "{outcome:?}");
+    assert!(!outcome.stderr.contains("stop"), "{outcome:?}");
+    assert_eq!(service.asked(), Vec::<String>::new());
 }
 
 #[tokio::test]
