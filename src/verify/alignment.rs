@@ -1,7 +1,6 @@
 //! Compares both logs below the destination's end, before anything is appended there. Must not append, and must not decide anything that
 //! both logs do not show.
 
-use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -201,7 +200,7 @@ impl Request {
     /// True if the mirror goes on until the source gets a record at the offset of the stop's control record. It does not if clients have
     /// written to another partition since the stop: the topic is theirs, and must keep its configs.
     async fn may_wait_behind_stop(&self) -> Result<bool, AlignError> {
-        Ok(self.stopped_ends.is_some() && self.written_since_stop().await?.is_empty())
+        Ok(self.stopped_ends.is_some() && self.written_since_stop(false).await?.is_none())
     }
 
     /// Refuses a partition that ends as it was stopped, if clients have written records to another partition that the source lacks. The
@@ -211,44 +210,52 @@ impl Request {
         if self.stops || self.shared.stopped_end() != Some(offset) {
             return Ok(());
         }
-        let (both, options) = (self.both(), self.verify_options());
-        for (name, written) in self.written_since_stop().await? {
-            let lacks = both.source_lacks(&name, written, &options).await;
-            if lacks.map_err(Unreadable)? {
-                let reason = format!(
-                    "the destination is ahead: clients have written to partition {} of the topic since the stop",
-                    name.partition
-                );
-                return Err(AlignError::InUse { offset, reason });
-            }
-        }
-        Ok(())
+        let Some(name) = self.written_since_stop(true).await? else {
+            return Ok(());
+        };
+        let reason = format!(
+            "the destination is ahead: clients have written to partition {} of the topic since the stop",
+            name.partition
+        );
+        Err(AlignError::InUse { offset, reason })
     }
 
-    /// The offsets that clients have written to the topic's partitions since the stop.
-    async fn written_since_stop(&self) -> Result<Vec<(TopicPartition, Range<i64>)>, AlignError> {
+    /// The first partition of the topic that clients have written to since the stop; with `only_lacking`, records that the source lacks.
+    /// Every idle partition asks this, so the reads end at the first one.
+    async fn written_since_stop(
+        &self,
+        only_lacking: bool,
+    ) -> Result<Option<TopicPartition>, AlignError> {
         let stopped = self.stopped_ends.as_deref().unwrap_or_default();
-        let mut written = Vec::new();
         if stopped.is_empty() {
-            return Ok(written);
+            return Ok(None);
         }
+        let (both, options) = (self.both(), self.verify_options());
         let at = |index| TopicPartition::new(&self.partition.topic, index);
         let names: Vec<_> = stopped.iter().map(|(index, _)| at(*index)).collect();
-        let mut found = read_ends(&self.destination, &names, &self.verify_options()).await;
+        let mut found = read_ends(&self.destination, &names, &options).await;
         for (name, (_, stopped_end)) in names.into_iter().zip(stopped) {
             let Some(ends) = found.remove(&name).transpose().map_err(Unreadable)? else {
                 continue;
             };
-            let offset = ends.log_start.max(*stopped_end);
-            if offset < ends.high_watermark {
-                let topic_id = self.destination_topic_id;
-                let writer = writer_at(&self.destination, &name, topic_id, offset).await?;
-                if !writer.is_some_and(is_of_truemirror) {
-                    written.push((name, offset..ends.high_watermark));
-                }
+            let written = ends.log_start.max(*stopped_end)..ends.high_watermark;
+            if written.is_empty() {
+                continue;
+            }
+            let topic_id = self.destination_topic_id;
+            let writer = writer_at(&self.destination, &name, topic_id, written.start).await?;
+            if writer.is_some_and(is_of_truemirror) {
+                continue;
+            }
+            if !only_lacking {
+                return Ok(Some(name));
+            }
+            let lacks = Box::pin(both.source_lacks(&name, written, &options)).await;
+            if lacks.map_err(Unreadable)? {
+                return Ok(Some(name));
             }
         }
-        Ok(written)
+        Ok(None)
     }
 
     async fn compare_ends(
