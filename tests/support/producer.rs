@@ -357,11 +357,11 @@ fn enqueue(
         }));
     }
     while let Err((error, back)) = producer.send(message) {
-        assert_eq!(
-            error.rdkafka_error_code(),
-            Some(RDKafkaErrorCode::QueueFull),
-            "{topic}: {error}"
-        );
+        if error.rdkafka_error_code() != Some(RDKafkaErrorCode::QueueFull) {
+            // Once a broker has denied a topic, librdkafka refuses its records at once.
+            outcomes.lock().unwrap().insert(at, Err(error.to_string()));
+            return;
+        }
         producer.poll(Duration::from_millis(10));
         message = back;
     }
