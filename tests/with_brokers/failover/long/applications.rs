@@ -220,7 +220,8 @@ fn consume(
         .set("group.protocol", protocol)
         .set("isolation.level", "read_committed")
         .set("auto.offset.reset", "latest")
-        .set("auto.commit.interval.ms", "200");
+        // librdkafka does not wait for a commit. At a slow broker more of them pile up before the heartbeats, and the member is fenced.
+        .set("auto.commit.interval.ms", "1000");
     if protocol == "classic" {
         config.set("session.timeout.ms", "10000");
     }
