@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use tracing::info;
+use tracing::{info, warn};
 
 use super::context::Context;
 use super::describe::{
@@ -135,6 +135,51 @@ pub(super) async fn create(
     }
     let error = error.or_else(|| is_failed_over.then(created_by_clients));
     error.map_or(Ok(()), Err)
+}
+
+/// Creates a stopped topic that a recreation has deleted, with the configs of its record. Needs no source. False if the topic was never
+/// held: its record does not say then whether it is compacted.
+pub(super) async fn create_from_record(
+    context: &Context,
+    topic: &Arc<str>,
+    partitions: i32,
+) -> Result<bool, StepError> {
+    let mut record = context.read_record(topic).await?.unwrap_or_default();
+    let recorded = &record.restored_configs;
+    if !recorded.iter().any(|(key, _)| &**key == "cleanup.policy") {
+        return Ok(false);
+    }
+    let mut configs: Values = recorded
+        .iter()
+        .filter_map(|(key, value)| Some((Arc::clone(key), value.clone()?)))
+        .collect();
+    let factor = context.settings.replication_factor;
+    let mut new = NewTopic {
+        name: Arc::clone(topic),
+        partitions,
+        replication_factor: factor,
+        configs: Vec::new(),
+    };
+    let connection = context.destination.controller().await?;
+    own_configs::fit(context, &connection, &new, &mut configs).await;
+    // The end of the stop must not set a config that does not fit the new topic.
+    record
+        .restored_configs
+        .retain(|(key, value)| value.is_none() || configs.contains_key(key));
+    context.write_record(topic, record).await?;
+    new.configs.extend(configs);
+    match try_to_create(&connection, &mut new, false, &BTreeMap::new(), context).await {
+        Ok(_) => warn!(
+            mirror = %context.mirror, %topic, partitions,
+            "stopped topic is created empty and without its source: it has the recorded configs only, so check its other configs"
+        ),
+        Err(error) if error.code() == Some(ErrorCode::TOPIC_ALREADY_EXISTS) => {}
+        Err(error) => {
+            let tools = context.destination.tools();
+            return Err(refused(error, &tools, topic, "Create", factor));
+        }
+    }
+    Ok(true)
 }
 
 /// Configs with the defaults of the destination's brokers. Each topic shows them, and the state topic exists before all others. Empty if

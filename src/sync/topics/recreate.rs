@@ -8,7 +8,7 @@ use tokio::time::{Instant, sleep};
 use tracing::{info, warn};
 
 use super::context::Context;
-use super::create::create;
+use super::create::{create, create_from_record};
 use super::describe::{POLLS, at_destination, at_source, count, wait_for_leaders};
 use super::events::Ready;
 use super::hand_over::take_over;
@@ -97,9 +97,25 @@ async fn act(
                 continue;
             }
             Next::Create => {
-                let source = at_source(context, topic, source_topic_id).await?;
-                create(context, topic, count(&source), source_topic_id, false).await?;
-                wait_for_leaders(context, topic, count(&source)).await?;
+                let created = match at_source(context, topic, source_topic_id).await {
+                    Ok(source) => {
+                        create(context, topic, count(&source), source_topic_id, false).await?;
+                        count(&source)
+                    }
+                    // A stop must end without the source.
+                    Err(error) if remembered.desired == DesiredState::Stopped => {
+                        let last = partitions.iter().map(|(index, _)| *index).max();
+                        let Some(known) = last.map(|last| last.saturating_add(1)) else {
+                            return Err(error);
+                        };
+                        if !Box::pin(create_from_record(context, topic, known)).await? {
+                            return Err(error);
+                        }
+                        known
+                    }
+                    Err(error) => return Err(error),
+                };
+                wait_for_leaders(context, topic, created).await?;
                 continue;
             }
             Next::Take { topic_id } => {
