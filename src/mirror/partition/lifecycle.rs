@@ -13,6 +13,7 @@ use crate::domain::partition::{
 use crate::domain::shard::PartitionWrite;
 use crate::domain::state_topic::state::PartitionState;
 use crate::domain::state_topic::values::LastMirrorEpochsValue;
+use crate::domain::types::LeaderEpoch;
 use crate::mirror::context::Context;
 use crate::mirror::effects::{Effects, Step, Timer};
 
@@ -214,8 +215,18 @@ impl Partition {
     fn warn_of_missing(&mut self, end: i64, cx: &Context) {
         let copy = (end, self.lifecycle.differs_from());
         let last_known = self.logs.source_ends.map(|ends| ends.high_watermark);
+        // A paused partition does not fetch, so it does not notice that a new leader of the source has lost records.
+        let was_paused = matches!(
+            self.recorded.value().previous_state,
+            PartitionState::Pausing | PartitionState::Paused
+        );
+        let copied = self.queue.cursor_epoch();
+        let is_unchecked = was_paused && copied != LeaderEpoch::NONE && {
+            let leader = cx.parts.source.leader(&self.name);
+            leader.is_some_and(|(_, epoch)| epoch != copied)
+        };
         if let Some(left) = &mut self.left_behind {
-            left.warn(&cx.name, &self.name, copy, last_known);
+            left.warn(&cx.name, &self.name, copy, is_unchecked, last_known);
         }
     }
 

@@ -32,12 +32,14 @@ impl LeftBehind {
     }
 
     /// Warns if the source has or may have records that the copy lacks. The destination's log ends at `end`. Call it before each fence: the
-    /// next owner cannot tell a fence from a copied offset. It warns again if an election has shortened the copy since.
+    /// next owner cannot tell a fence from a copied offset. It warns again if an election has shortened the copy since. `is_unchecked` says
+    /// that the source may have replaced its log since the last fetch.
     pub(super) fn warn(
         &mut self,
         mirror: &str,
         name: &TopicPartition,
         (end, differs_from): (i64, Option<i64>),
+        is_unchecked: bool,
         last_known: Option<i64>,
     ) {
         let end = differs_from.map_or(end, |offset| offset.min(end));
@@ -45,7 +47,8 @@ impl LeftBehind {
             return;
         }
         self.warned_end = Some(end);
-        let Some(missing) = missing_offsets(self.source_end, end, differs_from.is_some()) else {
+        let may_differ = differs_from.is_some() || is_unchecked;
+        let Some(missing) = missing_offsets(self.source_end, end, may_differ) else {
             return;
         };
         let (message, reason) = match &self.cause {
@@ -74,7 +77,7 @@ impl LeftBehind {
 fn missing_offsets(source_end: Option<i64>, end: i64, differs: bool) -> Option<String> {
     match source_end {
         Some(source_end) if source_end > end => Some(source_end.saturating_sub(end).to_string()),
-        Some(source_end) if !differs || source_end == 0 => None,
+        Some(source_end) if (source_end == end && !differs) || source_end == 0 => None,
         _ => Some(UNKNOWN.to_owned()),
     }
 }
@@ -89,6 +92,8 @@ mod tests {
             (Some(9), 4, false, Some("5")),
             (Some(4), 4, false, None),
             (Some(4), 4, true, Some(UNKNOWN)),
+            (Some(3), 4, false, Some(UNKNOWN)),
+            (Some(0), 4, false, None),
             (Some(0), 0, true, None),
             (None, 4, false, Some(UNKNOWN)),
         ] {
