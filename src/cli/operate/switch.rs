@@ -167,15 +167,11 @@ fn checked(args: &SwitchArgs, result: &SwitchResult) -> String {
         .flat_map(|line| ["\n  ", &**line])
         .collect();
     format!(
-        "mirror {}: {} to switch: {}\nActive at the source:{}\n",
+        "mirror {}: {} to switch: {}\nActive clients:{}\n",
         args.mirror,
         counted(result.topics.len(), "topic"),
         abridged(&result.topics, 20),
-        if active.is_empty() {
-            " nothing"
-        } else {
-            &active
-        }
+        if active.is_empty() { " none" } else { &active }
     )
 }
 

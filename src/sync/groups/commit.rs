@@ -28,10 +28,10 @@ pub(super) async fn commit(
     let sent = stream::iter(commits).map(|(broker, group, offsets)| async move {
         let (at, is_share) = ((&context.destination, broker), shares.contains(&group));
         let responses = commit_at(at, &group, is_share, &offsets, context.request_timeout).await;
-        (group, responses)
+        (group, offsets, responses)
     });
     let outcomes: Vec<_> = sent.buffer_unordered(COMMITS_AT_ONCE).collect().await;
-    for (group, outcome) in outcomes {
+    for (group, offsets, outcome) in outcomes {
         let responses = outcome.unwrap_or_else(|error| {
             stats.unreached(&format!("commit for group {}", in_prose(&group)), &error);
             Vec::new()
@@ -50,6 +50,8 @@ pub(super) async fn commit(
                 }
             }
         }
-        stats.active += u64::from(is_active);
+        if is_active {
+            stats.has_members(&group, &offsets, here.get(&group));
+        }
     }
 }

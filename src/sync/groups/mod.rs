@@ -215,15 +215,15 @@ impl Job {
         }
     }
 
-    /// Succeeds only if every commit has arrived. Returns the number of groups with members at the destination, which get none.
-    async fn switch_round(&mut self, topics: BTreeSet<Arc<str>>) -> Result<u64, RoundError> {
+    /// Succeeds only if every commit has arrived.
+    async fn switch_round(&mut self, topics: BTreeSet<Arc<str>>) -> Result<(), RoundError> {
         let (scope, mut stats) = (Scope::Switching(topics), RoundStats::default());
         if let Err(reason) = self.sync(&scope, &mut stats).await {
             return Err(RoundError::Passing(reason.to_string()));
         }
         stats.outcome()?;
         let deferred = stats.deferred.map(RoundError::Passing);
-        deferred.map_or(Ok(stats.active), Err)
+        deferred.map_or(Ok(()), Err)
     }
 
     /// True if the source has not responded lately, and does not respond now. A failover must not wait for it.
@@ -632,8 +632,8 @@ impl Job {
         let brokers: BTreeSet<BrokerId> = brokers.map(|here| here.coordinator).collect();
         let listed = self.list_destination(brokers.into_iter()).await;
         for (group, has_members) in listed.into_iter().flatten().flatten() {
-            if has_members && commits.remove(&group).is_some() {
-                stats.active += 1;
+            if has_members && let Some(offsets) = commits.remove(&group) {
+                stats.has_members(&group, &offsets, here.get(&group));
             }
         }
     }

@@ -4,9 +4,11 @@ use std::error::Error;
 
 use tracing::debug;
 
+use super::offsets::{Here, Offsets};
 use crate::domain::error_chain::chain;
 use crate::kafka::cluster::{Cluster, Side};
 use crate::kafka::group_offsets::{GroupCallError, passes};
+use crate::kafka::tools::in_prose;
 use crate::sync::jobs::RoundError;
 use crate::wire::error_code::ErrorCode;
 
@@ -48,6 +50,24 @@ impl RoundStats {
             _ => String::new(),
         };
         self.failed(format!("{what}: {code}{remedy}"), passes(code));
+    }
+
+    /// Counts a group that cannot get its `commits`, because it has members at the destination. If it is behind them, it would handle
+    /// records twice after a switch.
+    pub(super) fn has_members(&mut self, group: &str, commits: &Offsets, here: Option<&Here>) {
+        self.active += 1;
+        let behind = commits.iter().find(|(name, commit)| {
+            let known = here.and_then(|here| here.offsets.get(*name));
+            known.is_none_or(|known| known.offset < commit.offset)
+        });
+        if let Some((name, commit)) = behind {
+            self.deferred = Some(format!(
+                "group {} has members at the destination, so it cannot get offset {} of {name}; stop its consumers there and wait for \
+                 their session timeout, or add the group to exclude in [mirror.groups]",
+                in_prose(group),
+                commit.offset
+            ));
+        }
     }
 
     /// Counts an error. An error that is not retriable is more important.

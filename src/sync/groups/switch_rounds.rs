@@ -8,7 +8,7 @@ use tokio::sync::{mpsc, oneshot};
 use crate::sync::jobs::RoundError;
 
 /// The topics of a switch, and the sender of the result.
-pub(crate) type SwitchRound = (BTreeSet<Arc<str>>, oneshot::Sender<Result<u64, RoundError>>);
+pub(crate) type SwitchRound = (BTreeSet<Arc<str>>, oneshot::Sender<Result<(), RoundError>>);
 
 /// Requests rounds that succeed only if every commit has arrived.
 #[derive(Clone, Debug)]
@@ -20,8 +20,8 @@ impl SwitchRounds {
         (Self(sender), receiver)
     }
 
-    /// Returns the number of groups that were left alone, because they have members at the destination. The caller sets the time limit.
-    pub(crate) async fn copy(&self, topics: BTreeSet<Arc<str>>) -> Result<u64, RoundError> {
+    /// The caller sets the time limit.
+    pub(crate) async fn copy(&self, topics: BTreeSet<Arc<str>>) -> Result<(), RoundError> {
         let (done, result) = oneshot::channel();
         // If the loop has ended, `done` is dropped.
         self.0.send((topics, done)).await.ok();

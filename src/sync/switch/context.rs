@@ -65,10 +65,9 @@ impl Switcher {
         }
     }
 
-    /// Returns the number of groups that were left alone, because they have members at the destination.
-    pub(super) async fn copy_commits(&self, topics: &[Arc<str>]) -> Result<u64, Event> {
+    pub(super) async fn copy_commits(&self, topics: &[Arc<str>]) -> Result<(), Event> {
         let Some(groups) = &self.groups else {
-            return Ok(0);
+            return Ok(());
         };
         let topics: BTreeSet<_> = topics.iter().cloned().collect();
         groups.copy(topics).await.map_err(|error| match error {

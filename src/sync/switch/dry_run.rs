@@ -14,7 +14,7 @@ use crate::domain::failover::switch::{Event, Progress, Task};
 use crate::domain::names::abridged;
 use crate::domain::state_topic::switch::{SwitchOptions, SwitchStep};
 use crate::domain::types::TopicPartition;
-use crate::kafka::cluster::Lane;
+use crate::kafka::cluster::{Cluster, Lane};
 use crate::kafka::group_offsets::{GroupCallError, has_members, list_groups};
 use crate::kafka::offsets::{OffsetKind, describe_producers};
 use crate::kafka::tools::in_prose;
@@ -97,16 +97,19 @@ impl Switcher {
     ) -> Result<Vec<String>, String> {
         let found = self.list(topics, &options.patterns).await;
         let found = found.map_err(|_| "not all partitions are MIRRORING".to_owned())?;
-        let (growing, producers, groups) = tokio::join!(
+        let context = self.context();
+        let (growing, producers, groups, moved) = tokio::join!(
             self.growing(&found.partitions),
             self.producers(&found.partitions),
-            self.groups_with_members(topics),
+            self.groups_with_members(&context.source, topics),
+            self.groups_with_members(&context.destination, topics),
         );
         let mut lines = Vec::new();
         for (what, found) in [
             ("writes", growing),
             ("producers", producers),
-            ("groups", groups),
+            ("groups at the source", groups),
+            ("groups at the destination", moved),
         ] {
             lines.extend(found.unwrap_or_else(|reason| vec![format!("{what} unknown: {reason}")]));
         }
@@ -171,13 +174,16 @@ impl Switcher {
     }
 
     /// The groups with members that have commits in these sorted topics.
-    async fn groups_with_members(&self, topics: &[Arc<str>]) -> Result<Vec<String>, String> {
-        let context = self.context();
-        let (source, limit) = (&context.source, context.request_timeout);
+    async fn groups_with_members(
+        &self,
+        cluster: &Cluster,
+        topics: &[Arc<str>],
+    ) -> Result<Vec<String>, String> {
+        let (side, limit) = (cluster.side(), self.context().request_timeout);
         let failed = |error: GroupCallError| chain(&error).to_string();
-        let brokers: Vec<_> = source.leaders().brokers.keys().copied().collect();
+        let brokers: Vec<_> = cluster.leaders().brokers.keys().copied().collect();
         let requests = brokers.into_iter().map(|broker| async move {
-            let connection = source.broker(broker, Lane::Groups).await?;
+            let connection = cluster.broker(broker, Lane::Groups).await?;
             list_groups(&connection, limit).await
         });
         let mut active: BTreeSet<String> = BTreeSet::new();
@@ -186,7 +192,7 @@ impl Switcher {
             active.extend(groups.map(|group| group.group_id.as_str().to_owned()));
         }
         let mut lines = Vec::new();
-        for (_, found) in read_all(source, |group| active.contains(group), limit).await {
+        for (_, found) in read_all(cluster, |group| active.contains(group), limit).await {
             for (group, offsets) in found.map_err(failed)?.offsets {
                 let read = offsets.unwrap_or_default().into_keys();
                 let read = read.map(|name| name.topic);
@@ -195,7 +201,10 @@ impl Switcher {
                     .collect();
                 if !read.is_empty() {
                     let group = in_prose(&group);
-                    lines.push(format!("group {group} has members: {}", listed(&read)));
+                    lines.push(format!(
+                        "group {group} has members at the {side}: {}",
+                        listed(&read)
+                    ));
                 }
             }
         }

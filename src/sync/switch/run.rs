@@ -162,14 +162,7 @@ impl Run<'_> {
                     switcher.check_transactions(topics),
                     switcher.copy_commits(topics)
                 );
-                let copied = ended.and(copied);
-                self.value.warnings.clear();
-                if let Ok(active @ 1..) = copied {
-                    self.warn(format!(
-                        "the last commits of {active} groups were not copied, because these groups have members at the destination"
-                    ));
-                }
-                copied.map_or_else(|event| event, |_| Event::Committed)
+                ended.and(copied).err().unwrap_or(Event::Committed)
             }
             Task::Read | Task::ReadLater | Task::Stop | Task::GiveUp(_) => self.read().await?,
         })

@@ -76,7 +76,7 @@ async fn a_dry_run_names_active_clients_and_a_busy_source_stays_mirrored_until_a
     let printed = done(&mut daemon, &[&SWITCH[..4], &["--dry-run"]].concat()).await;
     for words in [
         format!("records still arrive in {topic}"),
-        format!("group {group} has members: {topic}"),
+        format!("group {group} has members at the source: {topic}"),
         "ready to switch".to_owned(),
     ] {
         assert!(printed.contains(&words), "{printed}");
@@ -95,6 +95,35 @@ async fn a_dry_run_names_active_clients_and_a_busy_source_stays_mirrored_until_a
     assert!(printed.contains("1 topic writable"), "{printed}");
     let shown = done(&mut daemon, &["describe"]).await;
     assert!(shown.contains("1 STOPPED"), "{shown}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_switch_waits_for_a_group_that_has_members_at_the_destination_and_is_behind() {
+    let (source, destination) = shared_pair().await;
+    let [topic, stale, moved] = ["switch-members", "switch-stale", "switch-moved"].map(unique);
+    source.create_topic(&topic, 1, 1, &[]).await;
+    produce(source, &topic, 0, &records(1, 5)).await;
+    let mut daemon = start(source, destination, &[&topic]);
+    wait_in(&mut daemon, &topic, 0, "MIRRORING").await;
+    arrives(source, destination, &[&topic]).await;
+    let mut members = Vec::new();
+    for (group, offset) in [(&moved, 5), (&stale, 2)] {
+        let reader = member(destination, group, &topic, "classic").await;
+        commit_as(&reader, &topic, offset).await;
+        members.push(reader);
+        commit(source, group, &[(topic.as_str(), 0, 4)], "").await;
+    }
+
+    let reason = format!("group {stale} has members at the destination");
+    let printed = done(&mut daemon, &[&SWITCH[..4], &["--dry-run"]].concat()).await;
+    assert!(printed.contains(&reason), "{printed}");
+    let hurried = [&SWITCH[..], &["--timeout", "15s"]].concat();
+    refused(&mut daemon, &hurried, &reason).await;
+
+    drop(members.pop());
+    done(&mut daemon, &SWITCH).await;
+    assert_eq!(offset(destination, &stale, &topic, 0).await, Some(4));
+    assert_eq!(offset(destination, &moved, &topic, 0).await, Some(5));
 }
 
 #[tokio::test(flavor = "multi_thread")]
