@@ -237,4 +237,6 @@ fn consume(
             }
         }
     }
+    // A consumer polls while it is dropped, and would commit records that nobody has read.
+    consumer.pause(&consumer.assignment().unwrap()).unwrap();
 }
