@@ -253,10 +253,11 @@ async fn whole_log_with_hole(
     mut error: NoSurplus,
 ) -> Result<Surplus, NoSurplus> {
     let (start, end) = (logs.destination.log_start, logs.destination.high_watermark);
-    while let Some(readable) = error
+    while let Some(in_hole) = error
         .hole_from
         .filter(|at| *at < logs.destination.high_watermark)
     {
+        let readable = hole_start(logs.sides, start, in_hole).await?;
         logs.destination.high_watermark = readable;
         logs.destination.last_stable = logs.destination.last_stable.min(readable);
         match search(&logs).await {
@@ -280,6 +281,26 @@ async fn whole_log_with_hole(
         }
     }
     Err(error)
+}
+
+/// The first offset of the hole at the end of the destination's log. A search can begin to read anywhere `in_hole`, and each such read
+/// waits until its time limit. A read from `start` waits at most once.
+async fn hole_start(sides: &Sides, start: i64, in_hole: i64) -> Result<i64, NoSurplus> {
+    let range = LogRange {
+        start,
+        end: in_hole,
+    };
+    let mut reader = sides.reader(Side::Destination, range, false);
+    loop {
+        match reader.next().await {
+            Ok(Some(_)) => {}
+            Ok(None) => return Ok(in_hole),
+            Err(error) => {
+                let error = NoSurplus::from(Unread::destination(error));
+                return error.hole_from.ok_or(error);
+            }
+        }
+    }
 }
 
 /// True if a cluster compacts the topic.
