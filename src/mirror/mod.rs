@@ -427,6 +427,7 @@ impl Mirror {
             Response::StopEnds(responses) => {
                 stop::source_ends_read(partitions, responses, cx, effects)
             }
+            Response::EpochEnds(ends) => stop::epoch_ends_read(partitions, ends),
             Response::RestingEnds(source, destination) => {
                 status::resting_ends_read(partitions, &source, &destination, effects)
             }

@@ -40,6 +40,8 @@ pub(crate) enum Response {
     Written(Vec<(PartitionKey, PartitionWrite, WriteResponse)>),
     StateRead(PartitionKey, Result<Option<PartitionValue>, Unavailable>),
     StopEnds(Vec<(Tag, Result<SourceEnds, NoEnds>)>),
+    /// For each partition, a leader epoch of the source and its end.
+    EpochEnds(Vec<(Tag, (LeaderEpoch, i64))>),
     /// The ends of the source's logs, and the high watermarks of the destination's.
     RestingEnds(Vec<(Tag, SourceEnds)>, Vec<(Tag, i64)>),
     ProducerExpiration(Option<Duration>),

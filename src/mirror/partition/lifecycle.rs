@@ -14,6 +14,7 @@ use crate::domain::shard::PartitionWrite;
 use crate::domain::state_topic::state::PartitionState;
 use crate::domain::state_topic::values::LastMirrorEpochsValue;
 use crate::domain::types::LeaderEpoch;
+use crate::kafka::epoch_ends::EpochQuery;
 use crate::mirror::context::Context;
 use crate::mirror::effects::{Effects, Step, Timer};
 
@@ -117,6 +118,32 @@ impl Partition {
         }
     }
 
+    /// The request that shows whether the source still has the copied records, if a stop needs it. A paused partition does not fetch, so
+    /// it does not notice that a new leader of the source has lost records.
+    pub(crate) fn epoch_query(&self, cx: &Context) -> Option<EpochQuery> {
+        let was_paused = matches!(
+            self.recorded.value().previous_state,
+            PartitionState::Pausing | PartitionState::Paused
+        );
+        let copied = self.queue.cursor_epoch();
+        let (leader, current) = cx.parts.source.leader(&self.name)?;
+        (was_paused && copied != LeaderEpoch::NONE && copied != current).then(|| EpochQuery {
+            partition: self.name.clone(),
+            // The known epoch of the leader can be outdated.
+            leader: (leader, LeaderEpoch::NONE),
+            epoch: copied,
+        })
+    }
+
+    /// The source has responded to [`Self::epoch_query`]: its log has `epoch` up to `end`.
+    pub(crate) fn source_epoch_ends(&mut self, epoch: LeaderEpoch, end: i64) {
+        if epoch == self.queue.cursor_epoch()
+            && let Some(left) = &mut self.left_behind
+        {
+            left.set_epoch_end(end);
+        }
+    }
+
     fn is_failure_outdated(&self, cx: &Context) -> bool {
         let recorded = self.recorded.value();
         recorded.state == PartitionState::Failed && {
@@ -213,20 +240,13 @@ impl Partition {
 
     /// Warns if a stop at `end` leaves records at the source.
     fn warn_of_missing(&mut self, end: i64, cx: &Context) {
+        // The control records of an earlier stop are not part of the copy.
+        let end = self.source_ends_at.map_or(end, |offset| offset.min(end));
         let copy = (end, self.lifecycle.differs_from());
         let last_known = self.logs.source_ends.map(|ends| ends.high_watermark);
-        // A paused partition does not fetch, so it does not notice that a new leader of the source has lost records.
-        let was_paused = matches!(
-            self.recorded.value().previous_state,
-            PartitionState::Pausing | PartitionState::Paused
-        );
-        let copied = self.queue.cursor_epoch();
-        let is_unchecked = was_paused && copied != LeaderEpoch::NONE && {
-            let leader = cx.parts.source.leader(&self.name);
-            leader.is_some_and(|(_, epoch)| epoch != copied)
-        };
+        let has_new_epoch = self.epoch_query(cx).is_some();
         if let Some(left) = &mut self.left_behind {
-            left.warn(&cx.name, &self.name, copy, is_unchecked, last_known);
+            left.warn(&cx.name, &self.name, copy, has_new_epoch, last_known);
         }
     }
 

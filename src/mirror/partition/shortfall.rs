@@ -14,6 +14,8 @@ pub(super) struct LeftBehind {
     cause: Shortfall,
     /// The source's high watermark, if the source has named it during the stop.
     source_end: Option<i64>,
+    /// The end of the last copied leader epoch at the source, if the source has named it during the stop.
+    epoch_end: Option<i64>,
     /// The end of the copy in the last WARN.
     warned_end: Option<i64>,
 }
@@ -23,6 +25,7 @@ impl LeftBehind {
         Self {
             cause,
             source_end: None,
+            epoch_end: None,
             warned_end: None,
         }
     }
@@ -31,15 +34,24 @@ impl LeftBehind {
         self.source_end = Some(high_watermark);
     }
 
+    pub(super) fn set_epoch_end(&mut self, end: i64) {
+        self.epoch_end = Some(end);
+    }
+
+    /// True if an election at the source has kept all offsets below `end`.
+    fn has_survived(&self, end: i64) -> bool {
+        self.epoch_end.is_some_and(|epoch_end| epoch_end >= end)
+    }
+
     /// Warns if the source has or may have records that the copy lacks. The destination's log ends at `end`. Call it before each fence: the
-    /// next owner cannot tell a fence from a copied offset. It warns again if an election has shortened the copy since. `is_unchecked` says
-    /// that the source may have replaced its log since the last fetch.
+    /// next owner cannot tell a fence from a copied offset. It warns again if an election has shortened the copy since. `has_new_epoch` says
+    /// that the source had an election which no fetch has checked.
     pub(super) fn warn(
         &mut self,
         mirror: &str,
         name: &TopicPartition,
         (end, differs_from): (i64, Option<i64>),
-        is_unchecked: bool,
+        has_new_epoch: bool,
         last_known: Option<i64>,
     ) {
         let end = differs_from.map_or(end, |offset| offset.min(end));
@@ -47,7 +59,7 @@ impl LeftBehind {
             return;
         }
         self.warned_end = Some(end);
-        let may_differ = differs_from.is_some() || is_unchecked;
+        let may_differ = differs_from.is_some() || (has_new_epoch && !self.has_survived(end));
         let Some(missing) = missing_offsets(self.source_end, end, may_differ) else {
             return;
         };
@@ -85,6 +97,15 @@ fn missing_offsets(source_end: Option<i64>, end: i64, differs: bool) -> Option<S
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_election_is_harmless_if_the_copied_epoch_reaches_the_end_of_the_copy() {
+        let mut left = LeftBehind::new(Shortfall::SourceGone);
+        assert!(!left.has_survived(4));
+        left.set_epoch_end(4);
+        assert!(left.has_survived(4));
+        assert!(!left.has_survived(5));
+    }
 
     #[test]
     fn equal_ends_prove_nothing_if_the_logs_differ() {

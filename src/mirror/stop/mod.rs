@@ -12,17 +12,20 @@ pub(super) use self::undecided::{read_undecided, undecided_read};
 use super::context::Context;
 use super::effects::Effects;
 use super::keys::Tag;
-use super::offsets::NoEnds;
+use super::offsets::{NoEnds, READ_TIMEOUT};
 use super::partition::{Partition, Partitions};
+use super::response::Response;
 use crate::domain::partition::{Cause, Event, Shortfall, SourceEnds, Stop, StopInputs};
 use crate::domain::state_topic::state::PartitionState;
 use crate::domain::topics::desired::{TopicIdentity, sight};
-use crate::domain::types::{BrokerId, TopicPartition};
+use crate::domain::types::{BrokerId, LeaderEpoch, TopicPartition};
+use crate::kafka::epoch_ends::{EpochQuery, epoch_ends};
 
 /// The requests for the ends of the source's logs that are not sent yet, by leader.
 #[derive(Debug, Default)]
 pub(super) struct Stops {
     wanted: BTreeMap<Option<BrokerId>, Vec<(Tag, TopicPartition)>>,
+    epochs: Vec<(Tag, EpochQuery)>,
 }
 
 impl Stops {
@@ -36,9 +39,24 @@ impl Stops {
             .entry(leader)
             .or_default()
             .push(partition.target());
+        if let Some(query) = partition.epoch_query(cx) {
+            self.epochs.push((partition.tag(), query));
+        }
     }
 
     pub(super) fn send(&mut self, cx: &Context, effects: &mut Effects) {
+        if !self.epochs.is_empty() {
+            let (tags, queries): (Vec<Tag>, Vec<EpochQuery>) =
+                std::mem::take(&mut self.epochs).into_iter().unzip();
+            let source = cx.parts.source.clone();
+            effects.send(async move {
+                let ends = epoch_ends(&source, &queries, READ_TIMEOUT).await;
+                let found = tags.into_iter().zip(&queries);
+                let found =
+                    found.filter_map(|(tag, query)| Some((tag, *ends.get(&query.partition)?)));
+                Response::EpochEnds(found.collect())
+            });
+        }
         for (leader, wanted) in std::mem::take(&mut self.wanted) {
             effects.send(source_liveness::read_ends(leader, wanted, cx));
         }
@@ -77,6 +95,14 @@ pub(super) fn inputs(
                 .lifecycle()
                 .desired()
                 .is_some_and(|desired| desired.stop_waits),
+    }
+}
+
+pub(super) fn epoch_ends_read(partitions: &mut Partitions, ends: Vec<(Tag, (LeaderEpoch, i64))>) {
+    for (tag, (epoch, end)) in ends {
+        if let Some(partition) = partitions.get_mut(tag.key) {
+            partition.source_epoch_ends(epoch, end);
+        }
     }
 }
 
