@@ -1,5 +1,6 @@
 //! Names and patterns of topics on the command line (`--topics`). Must not know which topics exist.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use crate::config::{NamePatterns, split_list};
@@ -34,6 +35,8 @@ pub(super) fn literal(name: &str) -> String {
 pub(super) struct Selection {
     /// Sent to the server as they are, known or not.
     pub(super) names: Vec<Arc<str>>,
+    /// The same names, for a quick look-up.
+    pub(super) name_set: BTreeSet<Arc<str>>,
     /// Matched against the known topics.
     pub(super) patterns: NamePatterns,
 }
@@ -49,6 +52,7 @@ impl Selection {
                 selection.patterns.push(text).ok();
             }
         }
+        selection.name_set = selection.names.iter().cloned().collect();
         if all {
             selection.patterns.push(ALL_TOPICS).ok();
         }
@@ -70,7 +74,7 @@ impl Selection {
 
     /// True if the topic `name` is selected.
     pub(super) fn means(&self, name: &str) -> bool {
-        self.names.iter().any(|known| **known == *name) || self.patterns.matches(name)
+        self.name_set.contains(name) || self.patterns.matches(name)
     }
 
     /// The patterns for a message.

@@ -1,62 +1,132 @@
 //! Filters names with regular expressions for whole names. Must not know where the names come from.
 
 use std::fmt;
+use std::sync::Arc;
 
 use regex::Regex;
 
 /// A list of regular expressions, each of which must match a whole name.
 #[derive(Clone, Default)]
 pub struct NamePatterns {
-    patterns: Vec<(String, Pattern)>,
+    /// Shared, because many tasks of a mirror have a clone.
+    compiled: Arc<Compiled>,
 }
 
-/// A regular expression is large and slow to build, so the usual patterns have none.
-#[derive(Clone)]
-enum Pattern {
-    /// `.*`
-    Any,
-    Name,
-    Regex(Regex),
+#[derive(Clone, Default)]
+struct Compiled {
+    texts: Vec<Arc<str>>,
+    /// Sorted by symbols.
+    simple: Vec<Simple>,
+    regexes: Vec<(Arc<str>, Regex)>,
 }
+
+/// A pattern of characters and dots, perhaps with `.*` at its end. It needs no [`Regex`], which is large and slow to build.
+#[derive(Clone)]
+struct Simple {
+    /// ASCII characters, [`ANY_CHAR`], and at the end perhaps [`ANY_REST`].
+    symbols: Vec<u8>,
+    text: Arc<str>,
+}
+
+/// `.`: any character but a line feed.
+const ANY_CHAR: u8 = 0xfe;
+/// `.*`
+const ANY_REST: u8 = 0xff;
+/// Bounds the recursion of [`search`]. The longest topic name fits, also with escapes.
+const LONGEST_SIMPLE: usize = 512;
 
 impl NamePatterns {
     /// Adds one pattern. The error is the fault in one line.
     pub fn push(&mut self, pattern: &str) -> Result<(), String> {
-        let parsed = if pattern == ".*" {
-            Pattern::Any
-        } else if pattern
-            .chars()
-            .all(|c| c.is_ascii_alphanumeric() || matches!(c, '-' | '_'))
-        {
-            Pattern::Name
+        let compiled = Arc::make_mut(&mut self.compiled);
+        let text = Arc::<str>::from(pattern);
+        if let Some(symbols) = symbols(pattern) {
+            let text = Arc::clone(&text);
+            let at = compiled
+                .simple
+                .partition_point(|one| one.symbols <= symbols);
+            compiled.simple.insert(at, Simple { symbols, text });
         } else {
             // Parse the pattern alone first: between the parentheses below, the broken pattern `a)|(b` would be valid.
             Regex::new(pattern).map_err(|error| reason(&error))?;
-            Pattern::Regex(Regex::new(&format!("^(?:{pattern})$")).map_err(|error| reason(&error))?)
-        };
-        self.patterns.push((pattern.to_owned(), parsed));
+            let whole = Regex::new(&format!("^(?:{pattern})$")).map_err(|error| reason(&error))?;
+            compiled.regexes.push((Arc::clone(&text), whole));
+        }
+        compiled.texts.push(text);
         Ok(())
     }
 
     /// True if one of the patterns matches the whole of `name`.
     pub fn matches(&self, name: &str) -> bool {
-        self.match_all(&[name])
+        self.matching(name).next().is_some()
     }
 
-    /// True if a single pattern matches all of these names.
-    fn match_all(&self, names: &[&str]) -> bool {
-        self.patterns.iter().any(|(text, pattern)| {
-            names.iter().all(|name| match pattern {
-                Pattern::Any => !name.contains('\n'),
-                Pattern::Name => name == text,
-                Pattern::Regex(regex) => regex.is_match(name),
-            })
-        })
+    /// The patterns that match the whole of `name`, as they were written, in any order.
+    pub(crate) fn matching<'p>(&'p self, name: &'p str) -> impl Iterator<Item = &'p str> {
+        let mut found = Vec::new();
+        search(&self.compiled.simple, 0, name, &mut found);
+        let regexes = self.compiled.regexes.iter();
+        let others = regexes.filter(move |(_, regex)| regex.is_match(name));
+        found.into_iter().chain(others.map(|(text, _)| &**text))
     }
 
     /// The patterns as they were written.
     pub fn texts(&self) -> impl Iterator<Item = &str> {
-        self.patterns.iter().map(|(text, _)| text.as_str())
+        self.compiled.texts.iter().map(|text| &**text)
+    }
+}
+
+/// The symbols of a [`Simple`] pattern; `None` for any other pattern.
+fn symbols(pattern: &str) -> Option<Vec<u8>> {
+    if pattern.len() > LONGEST_SIMPLE {
+        return None;
+    }
+    let is_literal = |c: u8| c.is_ascii() && !regex_syntax::is_meta_character(char::from(c));
+    let mut symbols = Vec::with_capacity(pattern.len());
+    let mut rest = pattern.as_bytes();
+    loop {
+        let (symbol, after) = match rest {
+            [] => return Some(symbols),
+            [b'.', b'*'] => (ANY_REST, &[][..]),
+            [b'.', after @ ..] => (ANY_CHAR, after),
+            [b'\\', c @ (b'.' | b'-'), after @ ..] => (*c, after),
+            [c, after @ ..] if *c == b'-' || is_literal(*c) => (*c, after),
+            _ => return None,
+        };
+        symbols.push(symbol);
+        rest = after;
+    }
+}
+
+/// Adds the patterns whose symbols from `at` on match `rest`. The patterns are sorted and have the same symbols before `at`, so each
+/// character narrows them by binary search.
+fn search<'p>(patterns: &'p [Simple], at: usize, rest: &str, found: &mut Vec<&'p str>) {
+    if patterns.is_empty() {
+        return;
+    }
+    let with = |symbol: Option<u8>| -> &'p [Simple] {
+        let start = patterns.partition_point(|one| one.symbols.get(at).copied() < symbol);
+        let end = patterns.partition_point(|one| one.symbols.get(at).copied() <= symbol);
+        patterns.get(start..end).unwrap_or_default()
+    };
+    let prefixes = with(Some(ANY_REST));
+    if !prefixes.is_empty() && !rest.contains('\n') {
+        found.extend(prefixes.iter().map(|one| &*one.text));
+    }
+    let mut chars = rest.chars();
+    let Some(c) = chars.next() else {
+        found.extend(with(None).iter().map(|one| &*one.text));
+        return;
+    };
+    let itself = u8::try_from(c).ok().filter(u8::is_ascii);
+    let any = (c != '\n').then_some(ANY_CHAR);
+    for symbol in [itself, any].into_iter().flatten() {
+        search(
+            with(Some(symbol)),
+            at.saturating_add(1),
+            chars.as_str(),
+            found,
+        );
     }
 }
 
@@ -93,7 +163,8 @@ impl NameFilter {
 
     /// True if the filter selects both names with the same pattern.
     pub(crate) fn selects_together(&self, one: &str, other: &str) -> bool {
-        self.matches(one) && self.matches(other) && self.include.match_all(&[one, other])
+        let is_of_other = |text: &str| self.include.matching(other).any(|its| its == text);
+        self.matches(one) && self.matches(other) && self.include.matching(one).any(is_of_other)
     }
 }
 
@@ -155,6 +226,45 @@ mod tests {
                 "{pattern} against {name:?}"
             );
         }
+    }
+
+    #[test]
+    fn simple_patterns_mean_the_same_as_their_regular_expressions() {
+        let texts = [
+            "", ".", "..", ".*", "a", "a.*", "a.b", r"a\.b", "a-b", r"a\-b", "a.b", "a..", "a.b.*",
+            r"a\..*", r"a\.*", "a.*b", "a.*?", "a b", "a:b", "aéb", r"a\\.", "a.+", ".b",
+        ];
+        let all = patterns(&texts);
+        let regexes = texts.map(|text| (text, Regex::new(&format!("^(?:{text})$")).unwrap()));
+        for name in [
+            "", "a", "b", "\n", "ab", "a.", "a..", "a.b", "a-b", "a b", "a:b", "aéb", "aþb", "aÿ",
+            "a€b", "a\nb", "a\rb", "a.b\n", "a.bc", r"a\b", "A.b",
+        ] {
+            let matching = regexes.iter().filter(|(_, regex)| regex.is_match(name));
+            let mut wanted: Vec<&str> = matching.map(|(text, _)| *text).collect();
+            let mut found: Vec<&str> = all.matching(name).collect();
+            wanted.sort_unstable();
+            found.sort_unstable();
+            assert_eq!(found, wanted, "{name:?}");
+        }
+        assert!(all.texts().eq(texts));
+    }
+
+    #[test]
+    fn a_long_list_of_names_has_no_regular_expression_and_is_not_copied() {
+        let mut names = NamePatterns::default();
+        for number in 0..2500 {
+            for end in ["", ".eu", r"\.us", "-old.*"] {
+                names.push(&format!("orders-{number}{end}")).unwrap();
+            }
+        }
+        assert!(names.compiled.regexes.is_empty());
+        assert!(names.matching("orders-77_eu").eq(["orders-77.eu"]));
+        assert!(!names.matches("orders-77_us"));
+        let mut clone = names.clone();
+        assert!(Arc::ptr_eq(&clone.compiled, &names.compiled));
+        clone.push("stock").unwrap();
+        assert!(clone.matches("stock") && !names.matches("stock"));
     }
 
     #[test]

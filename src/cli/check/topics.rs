@@ -1,7 +1,7 @@
 //! Checks the topics of one mirror on both clusters, and our rights on them. Must not create or change anything: a creation is only
 //! validated.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use super::grants::{Kind, ORIGINAL, Rights, Scope};
@@ -13,7 +13,7 @@ use super::prefix;
 use super::report::{CheckReport, some};
 use crate::cli::survey::topics::{MirrorTopics, Topic, TopicPlan, count, source_states};
 use crate::cli::survey::{Connected, Pair, SurveyError};
-use crate::config::{Mirror, NamePatterns};
+use crate::config::Mirror;
 use crate::domain::error_chain::chain;
 use crate::domain::failback::turns::Link;
 use crate::domain::topics::desired::{Step, may_be_mirrored, next_step};
@@ -152,11 +152,12 @@ fn matching(
 ) -> BTreeMap<Arc<str>, TopicMetadata> {
     let label = mirror.name.as_str();
     let filter = &mirror.topics.filter;
+    let names = source.topics.keys();
+    let used: BTreeSet<&str> = names
+        .flat_map(|name| filter.include.matching(name))
+        .collect();
     for text in filter.include.texts() {
-        let mut pattern = NamePatterns::default();
-        let hit =
-            pattern.push(text).is_ok() && source.topics.keys().any(|name| pattern.matches(name));
-        if !hit {
+        if !used.contains(text) {
             report.warn(
                 "topics",
                 label,

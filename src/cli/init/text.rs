@@ -209,14 +209,20 @@ pub(super) fn shortened(names: &[impl AsRef<str>]) -> String {
 /// One line for each pattern, with what it matches now.
 fn included(draft: &Draft) -> String {
     let source = &draft.source.metadata;
+    let all = filter(&draft.topics, &draft.settings.exclude);
+    // A map of topics for each pattern, because a pattern can be listed twice.
+    let mut by_pattern: BTreeMap<&str, BTreeMap<_, _>> = BTreeMap::new();
+    for (name, topic) in &source.topics {
+        if all.matches(name) && may_be_mirrored(name, topic.is_internal) {
+            for text in all.include.matching(name) {
+                by_pattern.entry(text).or_default().insert(name, topic);
+            }
+        }
+    }
     let mut lines = String::new();
     for text in &draft.topics {
-        let one = filter(std::slice::from_ref(text), &draft.settings.exclude);
-        let matched: Vec<_> = source
-            .topics
-            .iter()
-            .filter(|(name, topic)| one.matches(name) && may_be_mirrored(name, topic.is_internal))
-            .collect();
+        let topics = by_pattern.get(text.as_str()).into_iter().flatten();
+        let matched: Vec<_> = topics.map(|(name, topic)| (*name, *topic)).collect();
         let remark = match &*matched {
             [] => "no topic now".to_owned(),
             [(_, topic)] => counted(topic.partitions.len(), "partition"),

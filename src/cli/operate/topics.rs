@@ -49,7 +49,7 @@ pub(super) fn resolve(
         }
         if applies(topic) {
             resolved.topics.push(Arc::clone(name));
-        } else if !selection.names.contains(name) {
+        } else if !selection.name_set.contains(name) {
             resolved.left_out.push(Arc::clone(name));
         }
     }
