@@ -40,7 +40,7 @@ use self::history::History;
 pub use self::peers::PeerResponse;
 use crate::domain::status::Status;
 use crate::metrics::Metrics;
-use crate::security::{ConnectionLimit, TlsServer};
+use crate::security::{ConnectionLimit, ConnectionPermit, TlsServer};
 
 renamed!(PeerAnswer = PeerResponse);
 
@@ -124,8 +124,8 @@ pub async fn serve(
         };
         match accepted {
             Ok((stream, peer)) => {
-                let place = match places.take(peer.ip()) {
-                    Ok(place) => place,
+                let (permit, eviction) = match places.take_idle(peer.ip()) {
+                    Ok(taken) => taken,
                     Err(none) => {
                         debug!(%peer, ?none, "http connection closed");
                         continue;
@@ -135,11 +135,17 @@ pub async fn serve(
                 let tls = tls.clone();
                 let stop = stop.clone();
                 connections.spawn(async move {
-                    match tls {
-                        None => serve_connection(stream, endpoint, stop).await,
-                        Some(tls) => serve_tls(stream, &tls, endpoint, stop).await,
+                    let serving = async move {
+                        match tls {
+                            None => serve_connection(stream, permit, endpoint, stop).await,
+                            Some(tls) => serve_tls(stream, &tls, permit, endpoint, stop).await,
+                        }
+                    };
+                    tokio::select! {
+                        biased;
+                        Ok(reached) = eviction => debug!(%peer, ?reached, "idle http connection closed for a new one"),
+                        () = serving => {}
                     }
-                    drop(place);
                 });
             }
             Err(error) => {
@@ -166,7 +172,7 @@ pub async fn serve(
 }
 
 /// Most connections at the same time. Each costs memory, and more are only needed by clients that never close theirs. One address gets at
-/// most half of them, so that monitoring still finds a slot.
+/// most half of them, so that monitoring still finds a slot. At either limit a new connection replaces the oldest idle connection.
 const MAX_CONNECTIONS: usize = 64;
 /// Time limit for everything before the first byte of a request.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -200,6 +206,7 @@ struct Endpoint {
 async fn serve_tls(
     stream: TcpStream,
     tls: &TlsServer,
+    permit: ConnectionPermit,
     endpoint: Arc<Endpoint>,
     stop: CancellationToken,
 ) {
@@ -208,7 +215,7 @@ async fn serve_tls(
         () = stop.cancelled() => return,
     };
     match shaken {
-        Ok(Ok(stream)) => serve_connection(stream, endpoint, stop).await,
+        Ok(Ok(stream)) => serve_connection(stream, permit, endpoint, stop).await,
         // Port scanners and other clients cause this all the time: it is not worth a warning.
         Ok(Err(fault)) => debug!(%fault, "http connection without a TLS handshake"),
         Err(_) => debug!("http connection whose TLS handshake took too long"),
@@ -217,14 +224,19 @@ async fn serve_tls(
 
 async fn serve_connection(
     stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
+    permit: ConnectionPermit,
     endpoint: Arc<Endpoint>,
     stop: CancellationToken,
 ) {
+    let permit = Arc::new(permit);
     let service = service_fn(move |request: Request<Incoming>| {
-        let endpoint = Arc::clone(&endpoint);
+        let (endpoint, permit) = (Arc::clone(&endpoint), Arc::clone(&permit));
         async move {
             let (method, path) = (request.method(), request.uri().path());
-            Ok::<_, Infallible>(endpoint.handle(method, path, request.headers()).await)
+            permit.set_idle(false);
+            let response = endpoint.handle(method, path, request.headers()).await;
+            permit.set_idle(true);
+            Ok::<_, Infallible>(response)
         }
     });
     let connection = http1::Builder::new()
@@ -668,9 +680,19 @@ mod tests {
         for _ in 0..MAX_CONNECTIONS / 2 {
             held.push(TcpStream::connect(addr).await.unwrap());
         }
-        let mut late = TcpStream::connect(addr).await.unwrap();
-        assert_eq!(late.read(&mut [0]).await.unwrap_or(0), 0, "it is served");
+        held.push(TcpStream::connect(addr).await.unwrap());
+        let mut oldest = held.remove(0);
+        let read = timeout(HANDSHAKE_TIMEOUT / 2, oldest.read_u8()).await;
+        assert!(read.expect("the oldest is closed").is_err());
         held
+    }
+
+    #[tokio::test]
+    async fn idle_connections_do_not_lock_their_address_out() {
+        let running = start(&[]).await;
+        let _held = hold_all(running.addr).await;
+        let (head, _) = request(running.addr, "GET /livez").await;
+        assert!(head.starts_with("HTTP/1.1 200 "), "{head}");
     }
 
     #[tokio::test]

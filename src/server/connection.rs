@@ -25,11 +25,13 @@ use super::dispatch::{Dispatch, ResponseFrame};
 use super::frames::{FrameReader, ReadEnd};
 use super::login::{Login, Step};
 use super::service::Service;
+use crate::security::ConnectionPermit;
 use crate::wire::frame::SegmentedFrame;
 
 /// The settings and handlers of one connection.
 pub(super) struct Connection<S> {
     pub(super) peer: SocketAddr,
+    pub(super) permit: ConnectionPermit,
     pub(super) dispatch: Dispatch<S>,
     pub(super) options: Arc<ListenerOptions>,
     pub(super) error_log: Arc<ErrorLog>,
@@ -176,6 +178,7 @@ impl<R: AsyncRead + Unpin, W: AsyncWrite + Unpin> Exchange<R, W> {
         let mut end = None;
         loop {
             let in_flight = self.working.len().saturating_add(self.out.len());
+            connection.permit.set_idle(in_flight == 0);
             if in_flight == 0
                 && let Some(end) = end.take()
             {

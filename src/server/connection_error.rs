@@ -89,11 +89,15 @@ pub(super) enum ConnectionError {
     #[error("an answer was not read within {after:?}")]
     SlowReader { after: Duration },
     /// More connections than limits.connections.
-    #[error("there are {limit} connections already (limits.connections)")]
+    #[error(
+        "there are {limit} connections already (limits.connections). A new connection replaces the oldest idle \
+         connection, or is closed if none is idle"
+    )]
     Connections { limit: usize },
     /// More connections than one address may have.
     #[error(
-        "this address has {limit} connections already; one address can use half of limits.connections"
+        "this address has {limit} connections already; one address can use half of limits.connections. A new connection \
+         replaces the oldest idle connection, or is closed if none is idle"
     )]
     ConnectionsOfAddress { limit: usize },
 }

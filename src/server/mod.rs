@@ -44,12 +44,13 @@ pub use self::service::Service;
 use crate::config::Limits;
 use crate::host::{Listener, Stream};
 use crate::metrics::Metrics;
-use crate::security::{ConnectionLimit, ConnectionPermit, TlsServer};
+use crate::security::{ConnectionLimit, TlsServer};
 
 /// The bounds of the listener.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ListenerOptions {
-    /// Most connections at the same time; one address gets at most half of them. Further connections are closed at once.
+    /// Most connections at the same time; one address gets at most half of them. A further connection replaces the oldest
+    /// idle connection, or is closed at once if none is idle.
     pub connections: usize,
     /// The largest request frame in bytes. Also the bytes of requests that one connection may have in progress.
     pub request_max_bytes: usize,
@@ -150,15 +151,17 @@ pub(crate) async fn serve_port<S: Service>(
                 }
             }
         };
-        let open = match places.take(peer.ip()) {
-            Ok(place) => Open::new(place, &metrics),
+        let (permit, eviction) = match places.take_idle(peer.ip()) {
+            Ok(taken) => taken,
             Err(none) => {
                 error_log.record(peer, &none.into());
                 continue;
             }
         };
+        let open = Open::new(&metrics);
         let connection = Connection {
             peer,
+            permit,
             dispatch: Dispatch {
                 service: service.clone(),
                 metrics: metrics.clone(),
@@ -171,8 +174,13 @@ pub(crate) async fn serve_port<S: Service>(
             stop: stop.clone(),
         };
         let security = Arc::clone(&security);
+        let error_log = Arc::clone(&error_log);
         connections.spawn(async move {
-            accept_connection(connection, stream, &security).await;
+            tokio::select! {
+                biased;
+                Ok(reached) = eviction => error_log.record(peer, &reached.into()),
+                () = accept_connection(connection, stream, &security) => {}
+            }
             drop(open);
         });
     }
@@ -238,15 +246,13 @@ const DRAIN: Duration = Duration::from_secs(2);
 /// A connection that counts as open until it is dropped.
 #[derive(Debug)]
 struct Open {
-    _place: ConnectionPermit,
     metrics: Metrics,
 }
 
 impl Open {
-    fn new(place: ConnectionPermit, metrics: &Metrics) -> Self {
+    fn new(metrics: &Metrics) -> Self {
         metrics.listener_connections.inc();
         Self {
-            _place: place,
             metrics: metrics.clone(),
         }
     }

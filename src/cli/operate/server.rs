@@ -49,6 +49,17 @@ pub(super) fn duration(text: &str) -> Result<Duration, String> {
     Ok(duration)
 }
 
+/// The first thing to check after a failed connection.
+const fn advice(error: &ConnectError) -> &'static str {
+    match error {
+        ConnectError::Setup { .. } | ConnectError::Tls { .. } => {
+            "The port is open. If truemirror closed the connection, its log says why. It refuses a connection while it has \
+             limits.connections busy connections, or half as many from this address."
+        }
+        _ => "Check that the process runs.",
+    }
+}
+
 /// Why a command failed.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
@@ -56,9 +67,10 @@ pub enum OperateError {
     /// No connection.
     #[error(
         "no truemirror answers at {server}: {}\n\
-         Check that the process runs. Its listener has the address listener.bind of the configuration. To name another address, use \
+         {} Its listener has the address listener.bind of the configuration. To name another address, use \
          --server HOST:PORT or TRUEMIRROR_SERVER.",
-        chain(.source)
+        chain(.source),
+        advice(.source)
     )]
     Unreachable {
         /// The listener.

@@ -869,6 +869,7 @@ async fn nobody_there_says_what_to_look_at() {
         outcome.stderr.contains("does not answer as a Kafka broker"),
         "{outcome:?}"
     );
+    assert!(outcome.stderr.contains("limits.connections"), "{outcome:?}");
 }
 
 #[tokio::test]

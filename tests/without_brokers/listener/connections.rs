@@ -742,6 +742,32 @@ async fn slow_senders_are_closed_at_the_deadline_and_disturb_nobody() {
 }
 
 #[tokio::test]
+async fn the_oldest_idle_connection_makes_room_and_a_busy_one_stays() {
+    let listening = listening(ListenerOptions {
+        connections: 4,
+        answer_timeout: NEVER,
+        ..options()
+    })
+    .await;
+    let mut busy = listening.connect().await;
+    send(&mut busy, &read_request("never"), 0, 1).await;
+    let working = async {
+        while listening.answers.active.load(Ordering::Relaxed) == 0 {
+            sleep(Duration::from_millis(5)).await;
+        }
+    };
+    timeout(HANG, working).await.unwrap();
+    let mut idle = listening.connect().await;
+    send(&mut idle, &read_request("x"), 0, 1).await;
+    frame(&mut idle).await;
+    listening.versions().await;
+    assert!(until_closed(&mut idle).await.is_empty());
+    assert_eq!(listening.rejected()["connections_of_address"], 1);
+    let lines = listening.log.lines();
+    assert!(lines[0].contains("limits.connections"), "{lines:?}");
+}
+
+#[tokio::test]
 async fn a_silent_peer_is_closed_without_a_line() {
     let listening = listening(ListenerOptions {
         idle_timeout: Duration::from_millis(300),
