@@ -8,15 +8,16 @@ use kafka_protocol::messages::{
     TopicName, TransactionalId,
 };
 use kafka_protocol::protocol::StrBytes;
+use tokio::time::timeout;
 
 use crate::support::client::call;
 use crate::support::daemon::{Daemon, config};
 use crate::support::groups::{commit, commit_as, member, offset};
 use crate::support::kafka::{shared_pair, unique};
-use crate::support::operate::{done, refused};
-use crate::support::poll_until;
+use crate::support::operate::{done, refused, text};
 use crate::support::producer::{Load, Producer, ProducerOptions, every_partition, records};
 use crate::support::steps::{arrives, end_of, grow, produce, start, wait_in};
+use crate::support::{HANG, poll_until};
 
 const SWITCH: [&str; 5] = ["switch", "--mirror", "test", "--all", "--yes"];
 
@@ -166,9 +167,19 @@ async fn a_switch_waits_for_the_marker_of_a_transaction_without_records() {
     let results = &response.results_by_topic_v3_and_below[0].results_by_partition;
     assert_eq!(results[0].partition_error_code, 0);
 
+    let server = daemon.addr_of("listener ready").await.to_string();
+    let mut switch = tokio::process::Command::new(env!("CARGO_BIN_EXE_truemirror"));
+    switch
+        .args(SWITCH)
+        .args(["--server", &server])
+        .kill_on_drop(true);
     let abort = async {
-        // Without the transaction the switch would be over by then.
-        tokio::time::sleep(Duration::from_secs(5)).await;
+        let reason = format!("has an open transaction in topic {topic}");
+        poll_until("the switch waits for the transaction", async || {
+            let shown = done(&mut daemon, &["describe"]).await;
+            shown.contains(&reason).then_some(()).ok_or(shown)
+        })
+        .await;
         let end = EndTxnRequest::default()
             .with_transactional_id(id)
             .with_producer_id(producer.producer_id)
@@ -179,7 +190,10 @@ async fn a_switch_waits_for_the_marker_of_a_transaction_without_records() {
             .unwrap();
         assert_eq!(response.error_code, 0);
     };
-    let (printed, ()) = tokio::join!(done(&mut daemon, &SWITCH), abort);
+    let (output, ()) = tokio::join!(timeout(HANG, switch.output()), abort);
+    let output = output.unwrap().unwrap();
+    assert_eq!(output.status.code(), Some(0), "{output:?}");
+    let printed = text(&output.stdout);
     assert!(!printed.contains("WARNING"), "{printed}");
     assert_eq!(end_of(destination, &topic).await, 6);
     arrives(source, destination, &[&topic]).await;
