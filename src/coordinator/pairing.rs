@@ -180,7 +180,7 @@ impl Pairing {
             let records = self.records(&name);
             (name, records)
         });
-        let waiting = Vec::from_iter(self.waiting().clone());
+        let waiting = self.waiting().clone();
         self.names.status(self.link(), topics, &waiting)
     }
 

@@ -1,6 +1,6 @@
 //! The sentences about a pair: the active cluster, and why a topic waits. Must not decide a turn.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::turns::{Link, Records, Turn};
@@ -105,12 +105,11 @@ impl Names {
         &self,
         link: Link,
         topics: impl Iterator<Item = (Arc<str>, Records)>,
-        waiting: &[(Arc<str>, Turn)],
+        waiting: &BTreeMap<Arc<str>, Turn>,
     ) -> PairStatus {
         let (mut at_source, mut at_destination, mut idle) = (Vec::new(), Vec::new(), Vec::new());
-        let undecided: BTreeSet<&str> = waiting.iter().map(|(name, _)| &**name).collect();
         for (name, records) in topics {
-            if undecided.contains(&*name) {
+            if waiting.contains_key(&name) {
                 continue;
             }
             let Some(is_at_source) = records.is_active_at_source() else {
@@ -159,7 +158,7 @@ impl Names {
             ));
         }
         for turn in [Turn::Undecided, Turn::Deleted] {
-            let names = waiting.iter().filter(|(_, found)| *found == turn);
+            let names = waiting.iter().filter(|(_, found)| **found == turn);
             let names: Vec<Arc<str>> = names.map(|(name, _)| Arc::clone(name)).collect();
             let reason = match names.as_slice() {
                 [] => continue,
@@ -208,7 +207,7 @@ mod tests {
                 };
                 (Arc::<str>::from(*name), records)
             });
-            names.status(Link::Mutual, topics, waiting)
+            names.status(Link::Mutual, topics, &waiting.iter().cloned().collect())
         };
         let standby = status(&[("a", false)], &[]);
         assert_eq!(

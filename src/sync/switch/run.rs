@@ -328,7 +328,6 @@ impl Run<'_> {
     async fn give_up(&mut self) -> Result<(), Interrupted> {
         let (switcher, reason) = (self.switcher, self.value.reason.clone());
         let context = switcher.context();
-        self.value.warnings.clear();
         if self.value.options.fence {
             let mut mirrored = Vec::new();
             for topic in &self.value.topics {
