@@ -31,7 +31,7 @@ impl Switcher {
         &self.lister.context
     }
 
-    /// Checks the rights for the write fence, the elections and the commits. The round of groups is one that the mirror makes anyway.
+    /// Checks the rights for the write fence, the elections and the commits. For the commits it runs an ordinary round of the group sync.
     pub(super) async fn check_rights(&self, topics: &[Arc<str>], options: &SwitchOptions) -> Event {
         if options.fence
             && let Err(error) = self.fence.check(topics).await
