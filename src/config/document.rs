@@ -408,6 +408,16 @@ impl<'d> Section<'d> {
         found.unwrap_or(default)
     }
 
+    /// The same, but zero is allowed.
+    pub(super) fn duration_from_zero(&self, key: &'static str, default: Duration) -> Duration {
+        const ALLOWED: &str = "a duration in quotes from \"0s\" to \"24days\", such as \"10s\"";
+        let found = self.parsed(key, ALLOWED, |value| {
+            let found = humantime::parse_duration(value.as_str()?).ok()?;
+            within(found, Duration::ZERO..=LONGEST)
+        });
+        found.unwrap_or(default)
+    }
+
     /// A number of bytes from 1 to 2 GiB - 1 (what a Kafka request can carry), or `default`. Text with a unit, or a bare number.
     pub(super) fn size(&self, key: &'static str, default: i32) -> i32 {
         const ALLOWED: &str = "a size in quotes from \"1B\" to below \"2GiB\", such as \"16MiB\"";

@@ -15,6 +15,7 @@ use super::{
     Quotas, Source, State, Topics, Verify, read_advertised,
 };
 use crate::domain::failback::recreate::OnDivergence;
+use crate::domain::fill::{Method, THRESHOLD};
 use crate::domain::partition::retry::RetryPolicy;
 use crate::domain::records::align::OnGap;
 use crate::domain::topics::read_only::ReadOnlyPolicy;
@@ -312,7 +313,7 @@ fn read_mirror(section: &Section<'_>, destination: &Destination, earlier: &[Mirr
             read_fetch(fetch, destination.connection.request_timeout)
         }),
         append: section.read("append", read_append),
-        fill: section.read("fill", read_fill),
+        fill: section.read("fill", |fill| read_fill(fill, destination)),
         policy: section.read("policy", |policy| read_policy(policy, destination)),
         retry: section.read("retry", read_retry),
     }
@@ -520,15 +521,32 @@ fn read_rate(section: &Section<'_>) -> Option<usize> {
     Some(found).filter(|bytes| *bytes != usize::MAX)
 }
 
-fn read_fill(section: &Section<'_>) -> Fill {
-    Fill {
+fn read_fill(section: &Section<'_>, destination: &Destination) -> Fill {
+    let fill = Fill {
         prefix_limit: section.integer(
             "prefix_limit",
             10_000_000_000,
             0..=i64::MAX,
             "a whole number of offsets, 0 or more",
         ),
+        method: section.choice(
+            "method",
+            Method::Append,
+            &[
+                ("\"append\"", Method::Append),
+                ("\"takeover\"", Method::Takeover),
+                ("\"control-records\"", Method::ControlRecords),
+            ],
+        ),
+        threshold: section.duration_from_zero("threshold", THRESHOLD),
+    };
+    if fill.method == Method::Takeover && destination.takeover.is_none() {
+        section.report_at_value(
+            "method",
+            "\"takeover\" needs the table [destination.takeover], because truemirror must join the brokers of the destination to do it",
+        );
     }
+    fill
 }
 
 fn read_policy(section: &Section<'_>, destination: &Destination) -> Policy {

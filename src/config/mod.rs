@@ -50,6 +50,7 @@ pub(crate) use self::text::decode;
 pub(crate) use self::variables::{resolved, variable_remedy};
 use crate::domain::address::Address;
 use crate::domain::failback::recreate::OnDivergence;
+use crate::domain::fill::{Method, THRESHOLD};
 use crate::domain::partition::retry::RetryPolicy;
 use crate::domain::records::align::OnGap;
 use crate::domain::topics::read_only::ReadOnlyPolicy;
@@ -338,10 +339,30 @@ pub struct Append {
 }
 
 /// `[mirror.fill]`
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, PartialEq, Eq)]
 pub struct Fill {
-    /// Maximum number of offsets to fill in front of a log that starts above 0. A partition with more becomes FAILED.
+    /// Maximum number of offsets to fill in front of a log that starts above 0. A partition with more becomes FAILED, unless
+    /// it can jump there as the leader.
     pub prefix_limit: i64,
+    /// How the copy passes offsets without records, where plain appends are slow.
+    pub method: Method,
+    /// Plain appends are slow if they take a topic longer than this.
+    pub threshold: Duration,
+}
+
+/// Fingerprints are made of this text, and the state topic stores them. So `method` and `threshold` appear only if they are not the default.
+impl fmt::Debug for Fill {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let mut fields = f.debug_struct("Fill");
+        fields.field("prefix_limit", &self.prefix_limit);
+        if self.method != Method::default() {
+            fields.field("method", &self.method);
+        }
+        if self.threshold != THRESHOLD {
+            fields.field("threshold", &self.threshold);
+        }
+        fields.finish()
+    }
 }
 
 /// `[mirror.policy]`

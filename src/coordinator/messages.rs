@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::{ReadResponse, Unavailable, WriteResponse};
+use crate::domain::fill::FillStage;
 use crate::domain::shard::{PartitionWrite, Refusal, last_mirror};
 use crate::domain::state_topic::state::PartitionState;
 use crate::domain::state_topic::values::{Divergence, MirrorPartition, PartitionValue};
@@ -112,6 +113,7 @@ pub(super) fn write_request(
                 .and_then(|doubts| doubts.uncertain_from)
                 .unwrap_or(-1),
             history: write.history.map(Into::into).unwrap_or_default(),
+            fill_stage: write.fill_stage.map_or(-1, FillStage::number),
         };
         (&key.partition, partition)
     });
@@ -195,6 +197,7 @@ fn read_state(one: ReadMirrorStatesPartitionResult) -> ReadResponse {
         producer_generation: one.producer_generation,
         divergence: divergence(one.diverged_topic_id, one.diverged_at),
         doubts: doubts(one.gap_from, one.gap_end, one.uncertain_from),
+        fill_stage: FillStage::from_number(one.fill_stage),
     };
     let last = last_mirror(LeaderEpoch(one.last_mirror_epoch), one.last_mirror_offset);
     Ok((known.then_some(value), last))
@@ -223,6 +226,7 @@ pub fn read_result(index: i32, response: ReadResponse) -> ReadMirrorStatesPartit
                 gap_from: value.doubts.gap.map_or(-1, |(from, _)| from),
                 gap_end: value.doubts.gap.map_or(-1, |(_, end)| end),
                 uncertain_from: value.doubts.uncertain_from.unwrap_or(-1),
+                fill_stage: value.fill_stage.number(),
             }
         }
         Err(reason) => {
@@ -278,6 +282,8 @@ pub fn write_of(partition: &WriteMirrorStatesPartition) -> Option<PartitionWrite
         }),
         history: (!partition.history.destination_topic_id.is_zero())
             .then(|| (&partition.history).into()),
+        fill_stage: (partition.fill_stage >= 0)
+            .then(|| FillStage::from_number(partition.fill_stage)),
     })
 }
 
@@ -308,6 +314,7 @@ mod tests {
                 producer_generation: Some(2),
                 divergence: divergence(TopicId([7; 16]), -1),
                 doubts: Some(doubts(1, 2, 3)),
+                fill_stage: Some(FillStage::None),
             },
         ];
         for write in writes {
@@ -349,6 +356,7 @@ mod tests {
             state_epoch: 9,
             divergence: divergence(TopicId([7; 16]), 12),
             doubts: doubts(4, 8, -1),
+            fill_stage: FillStage::Filling,
             ..PartitionValue::default()
         };
         for given in [

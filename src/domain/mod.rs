@@ -7,6 +7,7 @@ pub mod assign;
 pub mod error_chain;
 pub(crate) mod failback;
 pub(crate) mod failover;
+pub mod fill;
 pub mod groups;
 pub(crate) mod names;
 pub mod partition;

@@ -133,6 +133,12 @@ table::table! {
         "Appends that the destination recognized as duplicates.", &[];
     pub failures: IntCounterVec = "truemirror_failures_total",
         "Times that a partition became FAILED, by reason.", &["mirror", "reason"];
+    pub turns: IntCounterVec = "truemirror_takeover_turns_total",
+        "Turns in which truemirror led partitions as a broker to leave out offsets, by outcome: done or failed.", &["mirror", "outcome"];
+    pub offsets_skipped: IntCounterVec = "truemirror_offsets_skipped_total",
+        "Offsets without records that truemirror left out of the copy as the leader, so that they need no filler.", &["mirror"];
+    pub cleaner_stuck: IntGaugeVec = "truemirror_cleaner_stuck_partitions",
+        "Partitions whose fillers the log cleaner of a destination broker has not removed for 10 minutes.", &["mirror"];
     pub state_records_skipped: IntCounterVec = "truemirror_state_records_skipped_total",
         "Ignored records of the state topic that this version cannot read, by cause.", &["cause"];
     pub groups: IntGaugeVec = "truemirror_groups",

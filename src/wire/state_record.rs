@@ -15,6 +15,7 @@ use super::schema::{Field, Layout, wire_struct};
 use super::switch_record::SwitchFields;
 pub use super::watch_record::{LateProducerFields, SourceWatchFields, WatchedPartitionFields};
 use crate::domain::access::acls::{AclRule, Operation, PatternType, Permission, ResourceType};
+use crate::domain::fill::FillStage;
 use crate::domain::state_topic::state::{DesiredState, PartitionState};
 use crate::domain::state_topic::values::{
     Addition, Claim, CoordinatorValue, CopiedAclValue, DataLoss, Divergence, LastMirrorEpochsValue,
@@ -159,6 +160,8 @@ wire_struct! {
         6 => gap_end: i64 [0..] = -1,
         /// The copy may have missed deletions from this offset on; -1: none.
         7 => uncertain_from: i64 [0..] = -1,
+        /// The stage of a fill: 0 none, 1 prefix, 2 filling, 3 closing, 4 cleaning.
+        80 => fill_stage: i8 [0..],
     }
 }
 
@@ -398,6 +401,7 @@ fn encode_value(value: &StateValue) -> Result<Bytes, EncodeError> {
             gap_from: value.doubts.gap.map_or(-1, |(from, _)| from),
             gap_end: value.doubts.gap.map_or(-1, |(_, end)| end),
             uncertain_from: value.doubts.uncertain_from.unwrap_or(-1),
+            fill_stage: value.fill_stage.number(),
         }
         .encode(VALUE, &mut w),
         StateValue::Topic(value) => TopicFields {
@@ -585,6 +589,7 @@ fn decode_value(type_id: i16, bytes: Bytes) -> Result<StateValue, StateRecordErr
                 producer_generation: fields.producer_generation,
                 divergence: divergence(fields.diverged_topic_id, fields.diverged_at),
                 doubts: doubts(fields.gap_from, fields.gap_end, fields.uncertain_from),
+                fill_stage: FillStage::from_number(fields.fill_stage),
             })
         }
         TOPIC => {
@@ -744,6 +749,7 @@ mod tests {
                     producer_generation: 2,
                     divergence: divergence(TopicId([3; 16]), 70),
                     doubts: doubts(5, 9, 11),
+                    fill_stage: FillStage::Closing,
                 })),
             },
             StateRecord {

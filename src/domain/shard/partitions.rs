@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use super::{Draft, Refusal};
 use crate::domain::failback::history::History;
+use crate::domain::fill::FillStage;
 use crate::domain::state_topic::state::PartitionState;
 use crate::domain::state_topic::values::{
     DataLoss, Divergence, LastMirrorEpochsValue, MirrorPartition, PartitionValue, StateKey,
@@ -34,19 +35,41 @@ pub struct PartitionWrite {
     pub doubts: Option<DataLoss>,
     /// The round of the partition.
     pub history: Option<History>,
+    /// The stage of a fill.
+    pub fill_stage: Option<FillStage>,
 }
 
 impl PartitionWrite {
-    /// Merges this write with an earlier one that was not sent. Keeps the doubts of the earlier write, because a new state does not cancel
-    /// them. If this write has only doubts, keeps all of the earlier write.
+    /// Merges this write with an earlier one that was not sent. Keeps the doubts and the fill stage of the earlier write, because a new state
+    /// does not cancel them. If this write has only doubts or a stage, keeps all of the earlier write.
     pub fn in_place_of(self, earlier: Self) -> Self {
         let doubts = self.doubts.or(earlier.doubts);
-        let only_doubts = Self {
+        let fill_stage = self.fill_stage.or(earlier.fill_stage);
+        // A stage comes with the round, and with the offset from which the fillers can be.
+        let (history, adopted_below) = match (self.fill_stage, earlier.fill_stage) {
+            (Some(_), _) => (self.history, self.adopted_below),
+            (None, Some(_)) => (None, earlier.adopted_below),
+            (None, None) => (None, None),
+        };
+        let only_additions = Self {
             doubts: self.doubts,
+            fill_stage: self.fill_stage,
+            history,
+            adopted_below: self.fill_stage.and(self.adopted_below),
             ..Self::default()
         };
-        let rest = if self == only_doubts { earlier } else { self };
-        Self { doubts, ..rest }
+        let rest = if self == only_additions {
+            earlier
+        } else {
+            self
+        };
+        Self {
+            doubts,
+            fill_stage,
+            history: rest.history.or(history),
+            adopted_below: rest.adopted_below.or(adopted_below),
+            ..rest
+        }
     }
 }
 
@@ -55,7 +78,7 @@ impl PartitionValue {
     ///
     /// Without explicit values, the previous state and the number of failures follow KIP-1279: FAILED adds 1 (a partition that waits for an
     /// operator keeps waiting); PAUSED, STOPPED and a new start reset the number. `adopted_below` is cleared if the topic was an ordinary topic,
-    /// or may be another topic now.
+    /// or may be another topic now. The fill stage outlasts every state, and a log that awaits the cleaner is neither MIRRORING nor STOPPED.
     ///
     /// # Errors
     /// [`Refusal::StateEpoch`], [`Refusal::Transition`].
@@ -69,7 +92,10 @@ impl PartitionValue {
             });
         }
         let state = write.state.unwrap_or(self.state);
-        if !self.state.may_become(state) {
+        let fill_stage = write.fill_stage.unwrap_or(self.fill_stage);
+        let shows_fillers = fill_stage.needs_cleaner()
+            && matches!(state, PartitionState::Mirroring | PartitionState::Stopped);
+        if shows_fillers || !self.state.may_become(state) {
             return Err(Refusal::Transition {
                 from: self.state,
                 to: state,
@@ -112,6 +138,7 @@ impl PartitionValue {
                 .producer_generation
                 .unwrap_or(self.producer_generation),
             doubts: write.doubts.unwrap_or(doubts),
+            fill_stage,
             state_epoch: self.state_epoch,
         })
     }

@@ -7,6 +7,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use crate::domain::access::acls::AclRule;
+use crate::domain::fill::FillStage;
 pub use crate::domain::state_topic::group_records::{GroupKey, GroupValue, OwnCommits};
 pub use crate::domain::state_topic::leader_epochs::{LeaderEpochs, Origin, Raise};
 use crate::domain::state_topic::round::History;
@@ -181,6 +182,8 @@ pub struct PartitionValue {
     pub divergence: Option<Divergence>,
     /// Possible losses of the copy, until an operator acknowledges them.
     pub doubts: DataLoss,
+    /// Whether the log may hold fillers that consumers can see.
+    pub fill_stage: FillStage,
 }
 
 /// Certain and possible losses of a copy. Offsets are the source's.
@@ -266,6 +269,7 @@ impl Default for PartitionValue {
             producer_generation: 0,
             divergence: None,
             doubts: DataLoss::default(),
+            fill_stage: FillStage::None,
         }
     }
 }

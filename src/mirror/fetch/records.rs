@@ -83,6 +83,7 @@ pub(super) fn take(
     } else if let Some((end, epoch)) = hole {
         partition.push_hole(end, epoch);
     }
+    partition.queue_mut().sample_from(offset);
     partition.fail_if_blocked(cx, effects);
     effects.step(partition.key(), Step::Append);
     partition.queue().reading().offset > offset

@@ -232,7 +232,7 @@ impl Partition {
         self.drive(effects, AppendMachine::fence);
     }
 
-    fn write(&mut self, mut write: PartitionWrite, cx: &Context, effects: &mut Effects) {
+    pub(super) fn write(&mut self, mut write: PartitionWrite, cx: &Context, effects: &mut Effects) {
         self.add_history(&mut write, cx);
         self.recorded.queue(write);
         effects.step(self.key(), Step::WriteState);

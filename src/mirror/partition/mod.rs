@@ -3,6 +3,7 @@
 
 mod data_loss;
 mod destination_leader;
+mod fill;
 mod history;
 mod lifecycle;
 mod queue;

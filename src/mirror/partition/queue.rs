@@ -7,6 +7,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use crate::domain::append::Span;
+use crate::domain::fill::{Kind, Sample, Stretch};
 use crate::domain::partition::{Hidden, Reading};
 use crate::domain::types::LeaderEpoch;
 use crate::mirror::memory::Held;
@@ -129,6 +130,8 @@ pub(crate) struct Queue {
     left_out: Vec<Hidden>,
     /// The next batch continues an older copy, so its timestamp tells how far the copy is behind.
     continues_copy: bool,
+    /// The records and holes of the last response that had any. It outlives the entries.
+    sample: Sample,
 }
 
 impl Queue {
@@ -144,6 +147,7 @@ impl Queue {
             cursor_epoch,
             left_out: Vec::new(),
             continues_copy: false,
+            sample: Sample::default(),
         }
     }
 
@@ -237,7 +241,41 @@ impl Queue {
         self.flow == Flow::Dropped
     }
 
+    /// The holes from the front of the queue up to `end_offset`, if the log goes on like the last response. An earlier response may have
+    /// brought the hole in front, so this hole is the minimum.
+    pub(super) fn holes_up_to(&self, end_offset: i64) -> Option<Stretch> {
+        let fetched = self.reading.offset;
+        let first = self.front().map_or(fetched, Entry::first_offset);
+        let remaining = end_offset.max(fetched).saturating_sub(first);
+        let sampled = self.sample.stretch(remaining);
+        let hole_end = self.next_hole().map_or(first, |hole| hole.end_offset);
+        let certain = Stretch::between(Kind::Holes, first, hole_end);
+        let stretch = Stretch {
+            missing: sampled.missing.max(certain.missing),
+            holes: sampled.holes.max(certain.holes),
+            ..sampled
+        };
+        (stretch.missing > 0).then_some(stretch)
+    }
+
     // ---- input
+
+    /// A response has added the entries from `first_offset` on. They become the sample.
+    pub(crate) fn sample_from(&mut self, first_offset: i64) {
+        let mut sample = Sample::default();
+        let entries = self.entries.iter().rev();
+        for entry in entries.take_while(|entry| entry.end_offset() > first_offset) {
+            let from = entry.first_offset().max(first_offset);
+            let offsets = entry.end_offset().saturating_sub(from);
+            match entry {
+                Entry::Batch(_) => sample.add_records(offsets),
+                Entry::Hole(_) => sample.add_hole(offsets),
+            }
+        }
+        if sample.offsets > 0 {
+            self.sample = sample;
+        }
+    }
 
     pub(crate) fn push(&mut self, queued: Queued) {
         if self.is_empty() {

@@ -8,6 +8,7 @@ use tokio::time::Instant;
 
 use crate::domain::append::ResumeCause;
 use crate::domain::failback::history::behind_stop;
+use crate::domain::fill::progress;
 use crate::domain::partition::{Failure, State};
 use crate::domain::state_topic::state::PartitionState;
 use crate::domain::status::PartitionStatus;
@@ -235,23 +236,8 @@ fn filling(partition: &Partition, now: Instant) -> Option<String> {
         }
     };
     let reached = partition.machine().acknowledged_end();
-    let (done, left, last) = (
-        reached.saturating_sub(first),
-        end.saturating_sub(reached),
-        end.saturating_sub(1),
-    );
     (end.saturating_sub(first) >= WIDE).then(|| {
-        let forecast =
-            forecast(now.saturating_duration_since(since), done, left).unwrap_or_default();
-        format!("filling {offsets}, {first} to {last}: {left} left{forecast}")
+        let spent = now.saturating_duration_since(since);
+        progress(&format!("filling {offsets}"), first, reached, end, spent)
     })
-}
-
-/// How long the rest will take at the speed so far.
-fn forecast(spent: Duration, done: i64, left: i64) -> Option<String> {
-    let done = u32::try_from(done).ok().filter(|done| *done > 0)?;
-    let left = f64::from(u32::try_from(left).unwrap_or(u32::MAX));
-    let seconds = (spent.as_secs_f64() / f64::from(done) * left).ceil();
-    let time = Duration::try_from_secs_f64(seconds).unwrap_or_default();
-    Some(format!(", about {}", humantime::format_duration(time)))
 }

@@ -110,6 +110,8 @@ wire_struct! {
         1009 => gap_end: i64 [0..] = -1,
         /// Ours: the copy may have missed deletions from this offset on; -1: none.
         1010 => uncertain_from: i64 [0..] = -1,
+        /// Ours: the stage of a fill; 0: none.
+        1080 => fill_stage: i8 [0..],
     }
 }
 
@@ -175,6 +177,8 @@ wire_struct! {
         1010 => uncertain_from: i64 [0..] = -1,
         /// Ours: the round of the partition; without topic ids: leave it.
         1011 => history: HistoryFields [0..],
+        /// Ours: the stage of a fill; -1: leave it.
+        1080 => fill_stage: i8 [0..] = -1,
     }
 }
 

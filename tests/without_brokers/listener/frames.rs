@@ -890,6 +890,7 @@ fn read_mirror_states() {
                         gap_from: -1,
                         gap_end: -1,
                         uncertain_from: -1,
+                        fill_stage: 0,
                     },
                     ReadMirrorStatesPartitionResult {
                         partition_index: 5,
@@ -908,6 +909,7 @@ fn read_mirror_states() {
                         gap_from: -1,
                         gap_end: -1,
                         uncertain_from: -1,
+                        fill_stage: 0,
                     },
                     ReadMirrorStatesPartitionResult {
                         partition_index: 6,

@@ -1,0 +1,455 @@
+//! Chooses how offsets without records get into a copy, and estimates the time and the disk space of each way. Must not fill offsets.
+//!
+//! | stretch | [`Method::Takeover`] | [`Method::Append`] | [`Method::ControlRecords`] |
+//! |---|---|---|---|
+//! | prefix | jump | empty records | empty records |
+//! | gap | jump | empty records while no group reads, else control records | control records |
+//! | holes | left in the log | in bulk in the first copy of a compacted topic, else control records | control records |
+//!
+//! A stretch that is quick to append is appended under every method.
+
+use std::time::Duration;
+
+/// The append machine gets at most this many offsets of a hole at once. Then the way is chosen again.
+pub(crate) const CONTROL_STEP: i64 = 250_000;
+
+/// The default of `mirror.fill.threshold`.
+pub(crate) const THRESHOLD: Duration = Duration::from_secs(10);
+
+/// Control records wait for the batch in front of them, and the next batch waits for them.
+const HOLE_TIME: Duration = Duration::from_millis(1);
+
+/// The registration as a broker, the elections and the hand-back of a turn.
+pub(crate) const TURN_TIME: Duration = Duration::from_secs(2);
+
+/// The time that each partition adds to its turn.
+pub(crate) const LED_PARTITION_TIME: Duration = Duration::from_millis(40);
+
+/// The speed and the size of a kind of filler, for each host of brokers.
+#[derive(Clone, Copy, Debug)]
+struct Rate {
+    offsets_per_second: u64,
+    bytes_per_hundred: u64,
+}
+
+const CONTROL_RECORDS: Rate = Rate {
+    offsets_per_second: 50_000,
+    bytes_per_hundred: 7_800,
+};
+
+const EMPTY_RECORDS: Rate = Rate {
+    offsets_per_second: 10_000_000,
+    bytes_per_hundred: 84,
+};
+
+/// The speed includes the pass of the cleaner.
+const BULK_FILLERS: Rate = Rate {
+    offsets_per_second: 1_100_000,
+    bytes_per_hundred: 112,
+};
+
+/// `mirror.fill.method`
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Method {
+    /// Appends the cheapest filler that no consumer sees. Needs no controllers.
+    #[default]
+    Append,
+    /// Leads the partition as a broker, and leaves the offsets out.
+    Takeover,
+    /// Writes control records into every hole and gap.
+    ControlRecords,
+}
+
+/// Says in the state topic that the log of a partition may hold fillers that consumers can see.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum FillStage {
+    /// The log has no such fillers.
+    #[default]
+    None,
+    /// A gap is filled with empty records, which a trim removes.
+    Prefix,
+    /// Holes are filled in bulk.
+    Filling,
+    /// One more append rolls the last segment that has fillers.
+    Closing,
+    /// The cleaner removes the fillers.
+    Cleaning,
+}
+
+impl FillStage {
+    /// True if only the destination's cleaner can remove the fillers.
+    pub(crate) const fn needs_cleaner(self) -> bool {
+        matches!(self, Self::Filling | Self::Closing | Self::Cleaning)
+    }
+
+    /// The number in the state topic and in mirror calls.
+    pub(crate) const fn number(self) -> i8 {
+        match self {
+            Self::None => 0,
+            Self::Prefix => 1,
+            Self::Filling => 2,
+            Self::Closing => 3,
+            Self::Cleaning => 4,
+        }
+    }
+
+    /// The stage of a later version reads as `Cleaning`, which ends only when no replica has a filler.
+    pub(crate) const fn from_number(number: i8) -> Self {
+        match number {
+            0 => Self::None,
+            1 => Self::Prefix,
+            2 => Self::Filling,
+            3 => Self::Closing,
+            _ => Self::Cleaning,
+        }
+    }
+}
+
+/// The place of offsets without records.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Kind {
+    /// In front of the source's log, in a first copy.
+    Prefix,
+    /// Between the end of a copy and the start of the source's log.
+    Gap,
+    /// Between records.
+    Holes,
+}
+
+/// How the copy passes offsets without records.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Way {
+    /// truemirror leads the partition, and writes no filler.
+    Leave,
+    /// Large batches of empty records, which a trim or the cleaner removes.
+    Bulk,
+    /// One control record for each offset.
+    Control,
+}
+
+/// The offsets without records that lie ahead of a partition.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Stretch {
+    pub(crate) kind: Kind,
+    /// The number of offsets without a record.
+    pub(crate) missing: u64,
+    /// The number of holes that these offsets form.
+    pub(crate) holes: u64,
+}
+
+impl Stretch {
+    /// One hole from `first_offset` up to `end_offset`.
+    pub(crate) fn between(kind: Kind, first_offset: i64, end_offset: i64) -> Self {
+        let missing = count(end_offset.saturating_sub(first_offset));
+        Self {
+            kind,
+            missing,
+            holes: missing.min(1),
+        }
+    }
+}
+
+/// The records and holes of a part of a log.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Sample {
+    /// All offsets, with and without records.
+    pub(crate) offsets: u64,
+    pub(crate) missing: u64,
+    pub(crate) holes: u64,
+}
+
+impl Sample {
+    pub(crate) fn add_records(&mut self, offsets: i64) {
+        self.offsets = self.offsets.saturating_add(count(offsets));
+    }
+
+    pub(crate) fn add_hole(&mut self, offsets: i64) {
+        let offsets = count(offsets);
+        self.offsets = self.offsets.saturating_add(offsets);
+        self.missing = self.missing.saturating_add(offsets);
+        self.holes = self.holes.saturating_add(offsets.min(1));
+    }
+
+    /// The holes in `remaining` offsets that look like the sample.
+    pub(crate) fn stretch(self, remaining: i64) -> Stretch {
+        let remaining = count(remaining);
+        Stretch {
+            kind: Kind::Holes,
+            missing: scaled(self.missing, remaining, self.offsets),
+            holes: scaled(self.holes, remaining, self.offsets),
+        }
+    }
+}
+
+/// The ways that are open to a partition now.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Means {
+    pub(crate) method: Method,
+    /// `mirror.fill.threshold`
+    pub(crate) threshold: Duration,
+    /// The number of partitions of the topic. They tend to be alike, and they share the brokers.
+    pub(crate) partitions: u32,
+    /// The destination has not refused a turn lately.
+    pub(crate) may_lead: bool,
+    /// No consumer will see a bulk filler.
+    pub(crate) may_bulk: bool,
+}
+
+/// The one decision for a stretch.
+pub(crate) fn choose(stretch: Stretch, means: Means) -> Way {
+    if !is_slow(stretch, means) {
+        return plain_way(stretch.kind);
+    }
+    match (means.method, stretch.kind) {
+        (Method::Takeover, _) if means.may_lead => Way::Leave,
+        (Method::Append, _) | (Method::Takeover, Kind::Gap) if means.may_bulk => Way::Bulk,
+        (_, kind) => plain_way(kind),
+    }
+}
+
+/// True if plain appends would take the whole topic longer than the threshold. A partition with a tenth of the threshold or less is never
+/// slow, so that a short backlog of a wide topic starts no turn.
+pub(crate) fn is_slow(stretch: Stretch, means: Means) -> bool {
+    let time = cost(stretch, plain_way(stretch.kind)).time;
+    time.saturating_mul(means.partitions.max(1)) > means.threshold && time > means.threshold / 10
+}
+
+/// The way that needs neither controllers nor a cleaner, and that is always open.
+const fn plain_way(kind: Kind) -> Way {
+    match kind {
+        Kind::Prefix => Way::Bulk,
+        Kind::Gap | Kind::Holes => Way::Control,
+    }
+}
+
+/// The cost of a stretch for one partition on one replica, without the records themselves.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Cost {
+    pub(crate) time: Duration,
+    /// The size of the fillers at the peak.
+    pub(crate) disk_bytes: u64,
+    /// The size of the fillers that stay in the log.
+    pub(crate) kept_bytes: u64,
+}
+
+/// For [`Way::Leave`], the time is that of a turn with this partition alone.
+pub(crate) fn cost(stretch: Stretch, way: Way) -> Cost {
+    let (rate, holes) = match (way, stretch.kind) {
+        (Way::Leave, _) => {
+            return Cost {
+                time: TURN_TIME.saturating_add(LED_PARTITION_TIME),
+                disk_bytes: 0,
+                kept_bytes: 0,
+            };
+        }
+        (Way::Bulk, Kind::Prefix | Kind::Gap) => (EMPTY_RECORDS, 0),
+        (Way::Bulk, Kind::Holes) => (BULK_FILLERS, 0),
+        (Way::Control, _) => (CONTROL_RECORDS, stretch.holes),
+    };
+    let nanos = scaled(stretch.missing, 1_000_000_000, rate.offsets_per_second);
+    let pauses = HOLE_TIME.saturating_mul(u32::try_from(holes).unwrap_or(u32::MAX));
+    let disk_bytes = scaled(stretch.missing, rate.bytes_per_hundred, 100);
+    let stays = way == Way::Control && stretch.kind == Kind::Holes;
+    Cost {
+        time: Duration::from_nanos(nanos).saturating_add(pauses),
+        disk_bytes,
+        kept_bytes: if stays { disk_bytes } else { 0 },
+    }
+}
+
+/// The progress of work on the offsets from `first` up to `end`, with the time that the rest takes at the speed so far.
+pub(crate) fn progress(what: &str, first: i64, reached: i64, end: i64, spent: Duration) -> String {
+    let done = count(reached.saturating_sub(first));
+    let (left, last) = (count(end.saturating_sub(reached)), end.saturating_sub(1));
+    let text = format!("{what}, {first} to {last}: {left} left");
+    if done == 0 {
+        return text;
+    }
+    let spent_ms = u64::try_from(spent.as_millis()).unwrap_or(u64::MAX);
+    let rest = Duration::from_millis(scaled(spent_ms, left, done));
+    format!("{text}, about {}", rough_time(rest))
+}
+
+/// An estimate in its two largest units, rounded up to a second first: "13m 20s", "2days 5h".
+pub(crate) fn rough_time(time: Duration) -> String {
+    let seconds = time
+        .as_secs()
+        .saturating_add(u64::from(time.subsec_nanos() > 0));
+    let days = seconds / 86_400;
+    let units = [
+        (days, if days == 1 { "day" } else { "days" }),
+        (seconds / 3_600 % 24, "h"),
+        (seconds / 60 % 60, "m"),
+        (seconds % 60, "s"),
+    ];
+    let largest = units.iter().skip_while(|(number, _)| *number == 0).take(2);
+    largest
+        .filter(|(number, _)| *number > 0)
+        .map(|(number, unit)| format!("{number}{unit}"))
+        .reduce(|first, second| format!("{first} {second}"))
+        .unwrap_or_else(|| "0s".to_owned())
+}
+
+fn count(offsets: i64) -> u64 {
+    u64::try_from(offsets).unwrap_or(0)
+}
+
+/// `value * times / per`, rounded up; 0 if `per` is 0.
+fn scaled(value: u64, times: u64, per: u64) -> u64 {
+    if per == 0 {
+        return 0;
+    }
+    let product = u128::from(value).saturating_mul(u128::from(times));
+    u64::try_from(product.div_ceil(u128::from(per))).unwrap_or(u64::MAX)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn stretch(kind: Kind, missing: u64, holes: u64) -> Stretch {
+        Stretch {
+            kind,
+            missing,
+            holes,
+        }
+    }
+
+    fn means(method: Method) -> Means {
+        Means {
+            method,
+            threshold: THRESHOLD,
+            partitions: 1,
+            may_lead: true,
+            may_bulk: true,
+        }
+    }
+
+    #[test]
+    fn each_method_has_its_way_for_a_slow_stretch() {
+        use Way::{Bulk, Control, Leave};
+        // The method, may_lead, may_bulk, and the ways of a prefix, a gap and holes.
+        for (method, may_lead, may_bulk, wanted) in [
+            (Method::Takeover, true, true, [Leave, Leave, Leave]),
+            (Method::Takeover, true, false, [Leave, Leave, Leave]),
+            (Method::Takeover, false, true, [Bulk, Bulk, Control]),
+            (Method::Takeover, false, false, [Bulk, Control, Control]),
+            (Method::Append, true, true, [Bulk, Bulk, Bulk]),
+            (Method::Append, true, false, [Bulk, Control, Control]),
+            (Method::ControlRecords, true, true, [Bulk, Control, Control]),
+        ] {
+            let means = Means {
+                may_lead,
+                may_bulk,
+                ..means(method)
+            };
+            let kinds = [Kind::Prefix, Kind::Gap, Kind::Holes];
+            let ways = |missing| kinds.map(|kind| choose(stretch(kind, missing, 1), means));
+            assert_eq!(ways(2_000_000_000), wanted, "{means:?}");
+            assert_eq!(ways(1_000), [Bulk, Control, Control], "{means:?}");
+        }
+    }
+
+    #[test]
+    fn a_stretch_is_slow_by_the_time_of_its_topic() {
+        // The stretch, the partitions of the topic, the threshold in seconds.
+        for (stretch, partitions, threshold, wanted) in [
+            (stretch(Kind::Prefix, 100_000_000, 1), 1, 10, false),
+            (stretch(Kind::Prefix, 100_000_001, 1), 1, 10, true),
+            (stretch(Kind::Prefix, 20_000_000, 1), 6, 10, true),
+            (stretch(Kind::Prefix, 10_000_000, 1), 1_000, 10, false),
+            (stretch(Kind::Gap, 600_000, 1), 1, 10, true),
+            (stretch(Kind::Holes, 20_000, 1), 1, 10, false),
+            (stretch(Kind::Holes, 20_000, 20_000), 1, 10, true),
+            (stretch(Kind::Prefix, 1, 1), 0, 0, true),
+            (stretch(Kind::Holes, 0, 0), 1, 0, false),
+            (stretch(Kind::Holes, u64::MAX, u64::MAX), u32::MAX, 10, true),
+        ] {
+            let means = Means {
+                partitions,
+                threshold: Duration::from_secs(threshold),
+                ..means(Method::Append)
+            };
+            assert_eq!(is_slow(stretch, means), wanted, "{stretch:?} {means:?}");
+        }
+    }
+
+    #[test]
+    fn each_way_has_its_time_and_disk_space() {
+        let changelog = stretch(Kind::Holes, 55_000_000, 60_000);
+        let gap = stretch(Kind::Gap, 1_000_000_000, 1);
+        for (stretch, way, wanted) in [
+            (changelog, Way::Leave, (2, 0, 0)),
+            (changelog, Way::Bulk, (50, 61_600_000, 0)),
+            (
+                changelog,
+                Way::Control,
+                (1_160, 4_290_000_000, 4_290_000_000),
+            ),
+            (gap, Way::Bulk, (100, 840_000_000, 0)),
+            (gap, Way::Control, (20_000, 78_000_000_000, 0)),
+        ] {
+            let cost = cost(stretch, way);
+            let found = (cost.time.as_secs(), cost.disk_bytes, cost.kept_bytes);
+            assert_eq!(found, wanted, "{stretch:?} {way:?}");
+        }
+    }
+
+    #[test]
+    fn a_sample_is_scaled_to_the_remaining_offsets() {
+        assert_eq!(Sample::default().stretch(9), stretch(Kind::Holes, 0, 0));
+        let mut sample = Sample::default();
+        sample.add_hole(999);
+        sample.add_records(1);
+        sample.add_hole(0);
+        sample.add_hole(-5);
+        for (remaining, missing, holes) in [
+            (-1, 0, 0),
+            (1, 1, 1),
+            (1_000, 999, 1),
+            (1 << 60, 1_151_768_583_102_240_130, 1_152_921_504_606_847),
+        ] {
+            let wanted = stretch(Kind::Holes, missing, holes);
+            assert_eq!(sample.stretch(remaining), wanted);
+        }
+    }
+
+    #[test]
+    fn progress_has_a_time_as_soon_as_there_is_a_speed() {
+        for (reached, end, wanted) in [
+            (0, 100, "x, 0 to 99: 100 left"),
+            (25, 100, "x, 0 to 99: 75 left, about 30s"),
+            (100, 100, "x, 0 to 99: 0 left, about 0s"),
+            (
+                10_000_000_000,
+                300_000_000_000,
+                "x, 0 to 299999999999: 290000000000 left, about 4m 50s",
+            ),
+        ] {
+            let spent = Duration::from_secs(10);
+            assert_eq!(progress("x", 0, reached, end, spent), wanted);
+        }
+    }
+
+    #[test]
+    fn a_rough_time_has_two_units() {
+        for (millis, wanted) in [
+            (1, "1s"),
+            (60_000, "1m"),
+            (3_601_000, "1h"),
+            (3_661_000, "1h 1m"),
+            (90_000_000, "1day 1h"),
+            (172_800_000, "2days"),
+        ] {
+            assert_eq!(rough_time(Duration::from_millis(millis)), wanted);
+        }
+    }
+
+    #[test]
+    fn an_unknown_stage_reads_as_cleaning() {
+        for number in 0..=4 {
+            assert_eq!(FillStage::from_number(number).number(), number);
+        }
+        assert_eq!(FillStage::from_number(5), FillStage::Cleaning);
+    }
+}

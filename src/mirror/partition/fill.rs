@@ -1,0 +1,67 @@
+//! The offsets without records that lie ahead of a partition, and its recorded [`FillStage`]. Must not choose a way itself:
+//! [`choose`] does.
+
+use super::Partition;
+use crate::domain::fill::{FillStage, Kind, Means, Stretch, Way, choose};
+use crate::domain::shard::PartitionWrite;
+use crate::mirror::context::Context;
+use crate::mirror::effects::Effects;
+
+impl Partition {
+    /// The stage in the state topic.
+    pub(crate) fn fill_stage(&self) -> FillStage {
+        self.recorded.value().fill_stage
+    }
+
+    /// Does nothing while another write is under way. A refused write is not repeated, so the caller compares the stage at each tick.
+    pub(crate) fn write_fill_stage(
+        &mut self,
+        stage: FillStage,
+        cx: &Context,
+        effects: &mut Effects,
+    ) {
+        if self.recorded.is_settled() && self.fill_stage() != stage {
+            let write = PartitionWrite {
+                fill_stage: Some(stage),
+                ..PartitionWrite::default()
+            };
+            self.write(write, cx, effects);
+        }
+    }
+
+    /// The rest of the prefix; else the gap in front of the queue; else the holes up to the last stable offset, judged by the last
+    /// response. `None` if no hole is in sight.
+    pub(crate) fn stretch(&self) -> Option<Stretch> {
+        if let Some(prefix) = self.state().prefix() {
+            let reached = self.machine.acknowledged_end().max(prefix.first_offset);
+            return Some(Stretch::between(Kind::Prefix, reached, prefix.end_offset));
+        }
+        if let (Some(hole), Some(start)) = (self.queue.next_hole(), self.logs.source_start)
+            && hole.first_offset < start
+        {
+            let end = hole.end_offset.min(start);
+            return Some(Stretch::between(Kind::Gap, hole.first_offset, end));
+        }
+        let end = self.logs.source_ends.map(|ends| ends.last_stable_offset);
+        self.queue.holes_up_to(end.unwrap_or(0))
+    }
+
+    /// `may_bulk` is true. A caller that knows of an obstacle overrides it.
+    pub(crate) fn means(&self, cx: &Context) -> Means {
+        let fill = cx.parts.config.fill;
+        let topic = cx.topics.topics.get(&self.name.topic);
+        let partitions = topic.and_then(|topic| u32::try_from(topic.partitions).ok());
+        Means {
+            method: fill.method,
+            threshold: fill.threshold,
+            partitions: partitions.unwrap_or(1),
+            may_lead: self.turn().may_lead(),
+            may_bulk: true,
+        }
+    }
+
+    /// The way for the [stretch](Self::stretch) ahead.
+    pub(crate) fn way(&self, cx: &Context) -> Option<Way> {
+        Some(choose(self.stretch()?, self.means(cx)))
+    }
+}
