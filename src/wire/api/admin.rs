@@ -79,6 +79,8 @@ calls! {
     // From the first version with permissions. Later versions have an error for a group that was never used.
     "DescribeGroups" key 15, versions 3..=5, flexible from 5:
     DescribeGroupsRequest => DescribeGroupsResponse;
+    "ConsumerGroupDescribe" key 69, versions 0..=0, flexible from 0:
+    ConsumerGroupDescribeRequest => ConsumerGroupDescribeResponse;
     "ListGroups" key 16, versions 2..=5, flexible from 3:
     ListGroupsRequest => ListGroupsResponse;
     // From the first version that can ask for stable offsets. Later versions know topics only by id.

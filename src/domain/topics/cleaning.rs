@@ -1,0 +1,363 @@
+//! The configs of a topic while holes of its partitions are filled in bulk and cleaned. Must not read or change configs.
+//!
+//! The topic's record gets the values to restore before the first change, and loses them after the last change. So the record alone says
+//! whether these configs may have truemirror's values.
+
+use std::collections::VecDeque;
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::Duration;
+
+use crate::domain::fill::FillStage;
+use crate::domain::state_topic::state::{DesiredState, PartitionState};
+use crate::domain::state_topic::values::PartitionValue;
+use crate::domain::topics::desired::{HeldRule, Values, Wanted};
+
+pub(crate) const POLICY: &str = "cleanup.policy";
+const DIRTY_RATIO: &str = "min.cleanable.dirty.ratio";
+const COMPACTION_LAG: &str = "min.compaction.lag.ms";
+const SEGMENT_MS: &str = "segment.ms";
+const DELETE_DELAY: &str = "file.delete.delay.ms";
+
+/// The configs that a stage sets.
+pub(crate) const KEYS: [&str; 5] = [
+    POLICY,
+    DIRTY_RATIO,
+    COMPACTION_LAG,
+    SEGMENT_MS,
+    DELETE_DELAY,
+];
+
+/// The keys that are not held otherwise.
+const ADDED_KEYS: [&str; 4] = [DIRTY_RATIO, COMPACTION_LAG, SEGMENT_MS, DELETE_DELAY];
+
+/// The held policy of a compacted topic.
+const COMPACTED: &str = "compact,delete";
+
+/// With `segment.ms=1` every append of the topic makes a segment. It is in force for at most this long within [`ROLL_PERIOD`].
+const ROLL_LIMIT: Duration = Duration::from_secs(10);
+const ROLL_PERIOD: Duration = Duration::from_secs(60);
+
+/// The broker configs that say whether its cleaner works.
+const ENABLE: &str = "log.cleaner.enable";
+const THREADS: &str = "log.cleaner.threads";
+const BACKOFF: &str = "log.cleaner.backoff.ms";
+
+/// A cleaner that sleeps longer between its passes would count as stuck.
+const LONGEST_BACKOFF_MS: i64 = 300_000;
+
+/// The values that a stage needs.
+pub(crate) fn stage_configs(stage: FillStage) -> &'static [(&'static str, &'static str)] {
+    match stage {
+        FillStage::None | FillStage::Prefix => &[],
+        // A compacted topic refuses records without a key.
+        FillStage::Filling => &[(POLICY, "delete")],
+        FillStage::Closing => &[
+            (POLICY, COMPACTED),
+            (DIRTY_RATIO, "0"),
+            (COMPACTION_LAG, "0"),
+            (SEGMENT_MS, "1"),
+            (DELETE_DELAY, "1000"),
+        ],
+        FillStage::Cleaning => &[
+            (POLICY, COMPACTED),
+            (DIRTY_RATIO, "0"),
+            (COMPACTION_LAG, "0"),
+            (SEGMENT_MS, "60000"),
+            (DELETE_DELAY, "1000"),
+        ],
+    }
+}
+
+/// True if a broker that shows `found` has the value `wanted`. Brokers show the ratio 0 as "0.0", and lists in any order.
+fn is_value(key: &str, wanted: &str, found: &str) -> bool {
+    match key {
+        POLICY => HeldRule::Items(wanted.into()).is_met_by(found),
+        DIRTY_RATIO => wanted.parse::<f64>().ok() == found.parse().ok(),
+        _ => wanted == found,
+    }
+}
+
+/// True if the values in force are those of the stage.
+pub(crate) fn is_in_force(stage: FillStage, in_force: &Values) -> bool {
+    stage_configs(stage).iter().all(|(key, wanted)| {
+        let found = in_force.get(*key);
+        found.is_some_and(|found| is_value(key, wanted, found))
+    })
+}
+
+/// The stage whose configs a topic needs: the earliest stage of its partitions. A partition that stands still must not keep the cleaner
+/// off, so it counts as `Cleaning`.
+pub(crate) fn topic_stage<'p>(
+    desired: DesiredState,
+    partitions: impl IntoIterator<Item = &'p PartitionValue>,
+) -> FillStage {
+    let partitions = partitions.into_iter();
+    let stages = partitions
+        .filter(|value| value.fill_stage.needs_cleaner())
+        .map(|value| match (desired, value.state) {
+            // A stop goes on under any desired state.
+            (_, PartitionState::Stopping) => value.fill_stage,
+            (DesiredState::Paused, _) | (_, PartitionState::Failed) => FillStage::Cleaning,
+            _ => value.fill_stage,
+        });
+    stages
+        .min_by_key(|stage| stage.number())
+        .unwrap_or_default()
+}
+
+/// True if a topic with these values to restore may have the configs of a stage.
+pub(crate) fn is_recorded(restored: &[Wanted]) -> bool {
+    let is_known = |key: &&str| restored.iter().any(|(known, _)| **known == **key);
+    ADDED_KEYS.iter().all(is_known)
+}
+
+/// True for a config that only `sync::fill_configs` may change now.
+pub(crate) fn is_reserved(restored: &[Wanted], key: &str) -> bool {
+    KEYS.contains(&key) && is_recorded(restored)
+}
+
+/// Adds the keys of the stages that `restored` lacks, with the values that `value` gives.
+pub(crate) fn record(restored: &mut Vec<Wanted>, value: impl Fn(&str) -> Option<Arc<str>>) {
+    for key in ADDED_KEYS {
+        if !restored.iter().any(|(known, _)| **known == *key) {
+            restored.push((key.into(), value(key)));
+        }
+    }
+}
+
+/// Removes the keys that [`record`] adds.
+pub(crate) fn forget(restored: &mut Vec<Wanted>) {
+    restored.retain(|(key, _)| !ADDED_KEYS.contains(&&**key));
+}
+
+/// Keeps the recorded keys of the stages in `new` values, which may have been computed before a fill began.
+pub(crate) fn keep(old: &[Wanted], new: &mut Vec<Wanted>) {
+    if is_recorded(old) {
+        record(new, |key| restored_value(old, key));
+    }
+}
+
+fn restored_value(restored: &[Wanted], key: &str) -> Option<Arc<str>> {
+    let found = restored.iter().find(|(known, _)| **known == *key);
+    found.and_then(|(_, value)| value.clone())
+}
+
+/// The changes that give a topic with these `own` values the configs of a stage. Keys that the stage does not set get their usual values.
+///
+/// Without a stage, all added keys are set: the record forgets them next, and `own` can be outdated.
+pub(crate) fn changes(stage: FillStage, own: &Values, restored: &[Wanted]) -> Vec<Wanted> {
+    let changes = KEYS.into_iter().filter_map(|key| {
+        let of_stage = stage_configs(stage).iter().find(|(one, _)| *one == key);
+        let wanted: Option<Arc<str>> = match of_stage {
+            Some((_, value)) => Some((*value).into()),
+            None if key == POLICY => Some(COMPACTED.into()),
+            None => restored_value(restored, key),
+        };
+        let is_set = match (&wanted, own.get(key)) {
+            (Some(wanted), Some(found)) => is_value(key, wanted, found),
+            (wanted, found) => wanted.is_none() && found.is_none(),
+        };
+        let is_last = !stage.needs_cleaner() && key != POLICY;
+        (is_last || !is_set).then(|| (Arc::from(key), wanted))
+    });
+    changes.collect()
+}
+
+/// Why a broker with these configs would not remove fillers.
+pub(crate) fn cleaner_fault(configs: &Values) -> Option<String> {
+    let value = |key: &str| configs.get(key).map(|value| &**value);
+    let number = |key: &str| value(key).and_then(|value| value.parse::<i64>().ok());
+    if value(ENABLE).is_some_and(|value| value.eq_ignore_ascii_case("false")) {
+        return Some(format!("is off ({ENABLE}=false)"));
+    }
+    if number(THREADS) == Some(0) {
+        return Some(format!("is off ({THREADS}=0)"));
+    }
+    if let Some(ms) = number(BACKOFF).filter(|ms| *ms > LONGEST_BACKOFF_MS) {
+        return Some(format!("pauses for more than 5 minutes ({BACKOFF}={ms})"));
+    }
+    (value(ENABLE).is_none() && value(THREADS).is_none())
+        .then(|| format!("may be off: the broker shows neither {ENABLE} nor {THREADS}"))
+}
+
+/// The recent times in which a topic had the configs of `Closing`. Times count from any fixed moment.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Rolls {
+    times: VecDeque<Range<Duration>>,
+    /// The last of the times goes on.
+    is_open: bool,
+}
+
+impl Rolls {
+    /// The stage whose configs to set now: `Cleaning` in place of a `Closing` that has used up its time.
+    pub(crate) fn limit(&mut self, stage: FillStage, now: Duration) -> FillStage {
+        if let Some(last) = self.times.back_mut().filter(|_| self.is_open) {
+            last.end = now;
+        }
+        let from = now.saturating_sub(ROLL_PERIOD);
+        self.times.retain(|time| time.end >= from);
+        let lengths = self.times.iter();
+        let lengths = lengths.map(|time| time.end.saturating_sub(time.start.max(from)));
+        let may_roll = stage == FillStage::Closing && lengths.sum::<Duration>() < ROLL_LIMIT;
+        if may_roll && !self.is_open {
+            self.times.push_back(now..now);
+        }
+        self.is_open = may_roll;
+        match stage {
+            FillStage::Closing if !may_roll => FillStage::Cleaning,
+            stage => stage,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn values(pairs: &[(&str, &str)]) -> Values {
+        let pairs = pairs.iter();
+        pairs.map(|(k, v)| ((*k).into(), (*v).into())).collect()
+    }
+
+    fn recorded() -> Vec<Wanted> {
+        let mut restored: Vec<Wanted> = vec![(POLICY.into(), Some("compact".into()))];
+        record(&mut restored, |key| {
+            (key == COMPACTION_LAG).then(|| "5000".into())
+        });
+        restored
+    }
+
+    #[test]
+    fn the_earliest_stage_of_a_working_partition_decides() {
+        use DesiredState::{Mirroring, Paused, Stopped};
+        use FillStage::{Cleaning, Closing, Filling, Prefix};
+        use PartitionState::{Failed, LogTruncation as Works, Stopping};
+        for (desired, partitions, stage) in [
+            (Mirroring, vec![], FillStage::None),
+            (Mirroring, vec![(Works, Prefix)], FillStage::None),
+            (Mirroring, vec![(Works, Closing), (Works, Filling)], Filling),
+            (
+                Mirroring,
+                vec![(Works, Cleaning), (Works, Closing)],
+                Closing,
+            ),
+            (Mirroring, vec![(Failed, Filling)], Cleaning),
+            (
+                Mirroring,
+                vec![(Failed, Filling), (Works, Closing)],
+                Closing,
+            ),
+            (Paused, vec![(Works, Filling)], Cleaning),
+            (Paused, vec![(Stopping, Closing)], Closing),
+            (Stopped, vec![(Stopping, Closing)], Closing),
+        ] {
+            let value = |(state, fill_stage): &(PartitionState, FillStage)| PartitionValue {
+                state: *state,
+                fill_stage: *fill_stage,
+                ..PartitionValue::default()
+            };
+            let all: Vec<_> = partitions.iter().map(value).collect();
+            assert_eq!(topic_stage(desired, &all), stage, "{partitions:?}");
+        }
+    }
+
+    #[test]
+    fn a_broker_may_spell_the_values_in_its_own_way() {
+        let mut shown = values(stage_configs(FillStage::Closing));
+        shown.extend(values(&[(DIRTY_RATIO, "0.0"), (POLICY, "delete,compact")]));
+        assert!(is_in_force(FillStage::Closing, &shown));
+        assert_eq!(changes(FillStage::Closing, &shown, &recorded()), []);
+        assert!(!is_in_force(FillStage::Cleaning, &shown));
+        assert!(!is_in_force(FillStage::Filling, &shown));
+        assert!(!is_in_force(FillStage::Filling, &Values::new()));
+    }
+
+    #[test]
+    fn keys_that_a_stage_does_not_set_get_their_usual_values() {
+        let closing = values(stage_configs(FillStage::Closing));
+        let usual = values(&[(POLICY, COMPACTED), (COMPACTION_LAG, "5000")]);
+        let back = "min.cleanable.dirty.ratio= min.compaction.lag.ms=5000 segment.ms= file.delete.delay.ms=";
+        for (stage, own, expected) in [
+            (
+                FillStage::Filling,
+                &usual,
+                "cleanup.policy=delete".to_owned(),
+            ),
+            (
+                FillStage::Filling,
+                &closing,
+                format!("cleanup.policy=delete {back}"),
+            ),
+            (FillStage::Cleaning, &closing, "segment.ms=60000".to_owned()),
+            (FillStage::None, &closing, back.to_owned()),
+            (FillStage::None, &usual, back.to_owned()),
+        ] {
+            let found = changes(stage, own, &recorded()).into_iter();
+            let found = found.map(|(key, value)| format!("{key}={}", value.unwrap_or_default()));
+            assert_eq!(found.collect::<Vec<_>>().join(" "), expected, "{stage:?}");
+        }
+    }
+
+    #[test]
+    fn the_record_keeps_the_first_values_until_it_forgets_them() {
+        let mut restored = recorded();
+        record(&mut restored, |_| Some("1".into()));
+        assert_eq!(restored, recorded());
+        assert!(is_reserved(&restored, POLICY) && !is_reserved(&restored, "retention.ms"));
+        forget(&mut restored);
+        assert_eq!(restored, recorded()[..1]);
+        assert!(!is_reserved(&restored, POLICY));
+        keep(&recorded(), &mut restored);
+        assert_eq!(restored, recorded());
+    }
+
+    #[test]
+    fn a_cleaner_that_would_not_work_is_named() {
+        for (configs, fault) in [
+            (
+                &[(ENABLE, "true"), (THREADS, "1"), (BACKOFF, "15000")][..],
+                "",
+            ),
+            (&[(THREADS, "2"), (BACKOFF, "300000")][..], ""),
+            (
+                &[(ENABLE, "false"), (THREADS, "1")][..],
+                "log.cleaner.enable=false",
+            ),
+            (
+                &[(ENABLE, "true"), (THREADS, "0")][..],
+                "log.cleaner.threads=0",
+            ),
+            (
+                &[(THREADS, "1"), (BACKOFF, "300001")][..],
+                "log.cleaner.backoff.ms=300001",
+            ),
+            (&[("num.io.threads", "8")][..], "may be off"),
+        ] {
+            let found = cleaner_fault(&values(configs)).unwrap_or_default();
+            assert!(found.contains(fault), "{found}");
+            assert_eq!(found.is_empty(), fault.is_empty(), "{found}");
+        }
+    }
+
+    #[test]
+    fn segments_roll_for_ten_seconds_in_a_minute() {
+        let mut rolls = Rolls::default();
+        let mut is_rolling = |second: &u64| {
+            rolls.limit(FillStage::Closing, Duration::from_secs(*second)) == FillStage::Closing
+        };
+        let seconds: Vec<u64> = (100..200).filter(&mut is_rolling).collect();
+        let expected: Vec<u64> = (100..110).chain(161..171).collect();
+        assert_eq!(seconds, expected);
+    }
+
+    #[test]
+    fn a_short_closing_leaves_time_for_the_next_partition() {
+        let mut rolls = Rolls::default();
+        for second in 0..16 {
+            let stage = [FillStage::Closing, FillStage::Cleaning][second % 2];
+            let now = Duration::from_secs(u64::try_from(second).unwrap());
+            assert_eq!(rolls.limit(stage, now), stage);
+        }
+    }
+}
