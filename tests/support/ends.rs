@@ -93,7 +93,8 @@ async fn metadata(bootstrap: &str, topic: &str) -> Result<MetadataResponse, Stri
     Err(refusal)
 }
 
-async fn offsets(
+/// For each partition the first offset with this timestamp or a later one.
+pub async fn offsets(
     leader: SocketAddr,
     topic: &str,
     partitions: &[i32],

@@ -14,6 +14,7 @@
     reason = "test code, of which each test binary uses a part: a broken assumption is a failed test"
 )]
 
+pub mod aged;
 pub mod browser;
 pub mod checker;
 pub mod client;

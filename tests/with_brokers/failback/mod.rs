@@ -6,4 +6,4 @@ mod recreate;
 mod removal;
 pub(crate) mod rescue;
 pub(crate) mod round_trips;
-mod takeover;
+pub(crate) mod takeover;

@@ -8,4 +8,5 @@ mod deleted_records;
 mod divergence;
 mod generated_sources;
 mod kills_in_holes;
+mod old_topics;
 mod transactions_and_gaps;

@@ -24,10 +24,10 @@ use crate::support::segments::{batches, batches_of_replica};
 use crate::support::steps::{all_ends, arrives, produce, trim, wait_in};
 
 /// A broker id that no test cluster has.
-const US: i32 = 900;
+pub(crate) const US: i32 = 900;
 
 /// The table that lets truemirror join these brokers.
-fn table(cluster: &KafkaCluster) -> String {
+pub(crate) fn table(cluster: &KafkaCluster) -> String {
     let controllers = cluster.controllers().into_values();
     let controllers: Vec<_> = controllers.map(|address| address.to_string()).collect();
     format!(

@@ -1,0 +1,49 @@
+//! `method = "append"`: fillers in bulk, which the cleaner or a trim removes before the partition is MIRRORING.
+
+use super::*;
+use crate::support::kafka::{ConfigOf, shared_pair};
+use crate::support::steps::{trim, wait_config};
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_cleaner_removes_all_fillers_before_mirroring() {
+    let turn = old_pair().await;
+    let (topic, log) = (unique("old-bulk"), OldLog::changelog(600));
+    turn.source.create_topic(&topic, 2, 1, COMPACTED).await;
+    age(turn.source, &[(&topic, log)]).await;
+
+    let mut daemon = start(turn.source, turn.destination, &[&topic], "append");
+    wait_mirroring(&mut [&mut daemon], 2).await;
+    assert_no_filler(turn.destination, &topic, 2, log);
+    assert_holes_cost_nothing(&turn, &topic, 2);
+    assert_copied(&turn, &topic, log).await;
+    wait_config(turn.destination, &topic, "cleanup.policy", "compact,delete").await;
+    let of = ConfigOf::Topic(topic.clone());
+    let original = turn.source.describe_config(&of).await;
+    for key in [
+        "segment.ms",
+        "min.cleanable.dirty.ratio",
+        "min.compaction.lag.ms",
+    ] {
+        wait_config(turn.destination, &topic, key, &original[key]).await;
+    }
+    assert_goes_on(&turn, &mut daemon, &[&topic]).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_gap_that_no_group_reads_gets_no_control_record() {
+    let (source, destination) = shared_pair().await;
+    let topic = unique("old-gap");
+    source.create_topic(&topic, 1, 1, &[]).await;
+    produce(source, &topic, 0, &records(1, 10)).await;
+    let mut daemon = start(source, destination, &[&topic], "append");
+    arrives(source, destination, &[&topic]).await;
+    end(&mut daemon).await;
+    produce(source, &topic, 0, &records(2, 2_000)).await;
+    trim(source, &topic, 2_000).await;
+
+    daemon.start_again();
+    arrives(source, destination, &[&topic]).await;
+    let copy = batches_of_replica(destination, 1, &topic, 0);
+    assert_eq!(copy.iter().find(|batch| batch.control), None);
+    assert_verified(&daemon).await;
+}

@@ -1,0 +1,73 @@
+//! `method = "takeover"`: truemirror leads the partitions, and the brokers take jumps and holes from it.
+
+use super::*;
+use crate::support::producer::{Producer, ProducerOptions};
+
+#[tokio::test(flavor = "multi_thread")]
+async fn logs_jump_to_their_start_and_keep_their_holes() {
+    let turn = old_pair().await;
+    let (events, changelog) = (unique("old-events"), unique("old-changelog"));
+    turn.source.create_topic(&events, 3, 1, &[]).await;
+    turn.source.create_topic(&changelog, 2, 1, COMPACTED).await;
+    let (far, holes) = (OldLog::starting_at(FAR), OldLog::changelog(3_000));
+    age(turn.source, &[(&events, far), (&changelog, holes)]).await;
+
+    let topics = [events.as_str(), changelog.as_str()];
+    let mut daemon = start(turn.source, turn.destination, &topics, "takeover");
+    wait_mirroring(&mut [&mut daemon], 5).await;
+    assert_copied(&turn, &events, far).await;
+    assert_copied(&turn, &changelog, holes).await;
+    assert_holes_cost_nothing(&turn, &events, 3);
+    assert_holes_cost_nothing(&turn, &changelog, 2);
+    assert_goes_on(&turn, &mut daemon, &topics).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_log_jumps_over_a_gap() {
+    let turn = old_pair().await;
+    let (topic, log) = (unique("old-gap"), OldLog::starting_at(5_000_000_000));
+    let mut daemon = outage(&turn, &topic, "takeover", log).await;
+    daemon.start_again();
+    assert_copied(&turn, &topic, log).await;
+    assert_holes_cost_nothing(&turn, &topic, 1);
+    let warning = "the source removed these offsets before they were copied";
+    daemon.wait_logged(&["WARN", warning]).await;
+    assert_goes_on(&turn, &mut daemon, &[&topic]).await;
+}
+
+/// The log ends with a hole, which gets a batch without records.
+#[tokio::test(flavor = "multi_thread")]
+async fn markers_and_aborted_records_stay_holes() {
+    let turn = old_pair().await;
+    let (source, destination) = (turn.source, turn.destination);
+    let topic = unique("old-transactions");
+    source.create_topic(&topic, 1, 1, &[]).await;
+    let options = ProducerOptions::default().transactional(&unique("id"));
+    let producer = Producer::new(&source.direct_bootstrap(), &options).await;
+    for round in 0..6 {
+        producer.begin().await;
+        producer.produce(&topic, 0, &records(round, 3)).await;
+        if round % 2 == 0 {
+            producer.commit().await;
+        } else {
+            producer.abort().await;
+        }
+    }
+    poll_until("the last marker", async || {
+        let stable = ends(&source.direct_bootstrap(), &topic, "read_committed").await[&0].1;
+        (stable == 24)
+            .then_some(())
+            .ok_or_else(|| stable.to_string())
+    })
+    .await;
+
+    let mut daemon = start(source, destination, &[&topic], "takeover");
+    arrives(source, destination, &[&topic]).await;
+    wait_given_back(destination, &topic).await;
+    let copy = batches_of_replica(destination, 1, &topic, 0);
+    for batch in &copy {
+        assert!(!batch.control && !batch.transactional, "{batch:?}");
+    }
+    assert_eq!(visible(&copy), 9);
+    assert_goes_on(&turn, &mut daemon, &[&topic]).await;
+}

@@ -1,0 +1,180 @@
+//! For `tests/run full`: kills, a stop, a cleaner that is off, and a group that reads, each during the copy of an old topic.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use rand::rngs::StdRng;
+use rand::{Rng, SeedableRng};
+use rdkafka::consumer::Consumer;
+use tokio::time::{Instant, sleep};
+
+use super::*;
+use crate::support::HANG;
+use crate::support::checker::read_all;
+use crate::support::ends::look;
+use crate::support::groups::member;
+use crate::support::kafka::{CONTROLLER_ID, ConfigOf};
+use crate::support::status::{reason, scaled, seed};
+use crate::support::steps::{end_of, stop_and_time, wait_config};
+
+/// A source that may be restarted, and three brokers that may all be killed.
+async fn three_destinations() -> Turn {
+    static KIND: Kind<2> = Kind::new(1);
+    let three = ClusterOptions::three_brokers("old-three").with("default.replication.factor", "3");
+    take_turn(&KIND, ClusterOptions::new("old-source"), three).await
+}
+
+/// Returns as soon as truemirror is a replica of one of the topics, or has written to one.
+async fn wait_begun(destination: &KafkaCluster, topics: &[&str]) {
+    let since = Instant::now();
+    loop {
+        for topic in topics {
+            let shown = destination.partitions(topic).await.unwrap_or_default();
+            let found = look(&destination.direct_bootstrap(), topic, "read_uncommitted").await;
+            if shown.values().any(|view| view.replicas.contains(&US))
+                || found.is_ok_and(|found| found.values().any(|(_, end)| *end > 0))
+            {
+                return;
+            }
+        }
+        assert!(since.elapsed() < HANG, "no copy of {topics:?} begins");
+        sleep(Duration::from_millis(10)).await;
+    }
+}
+
+/// Each round copies two new topics, and has a kill up to `window_ms` after the copy has begun. With full counts 25 kills hit truemirror,
+/// and 5 hit a broker or the controller.
+async fn copy_with_kills(method: &str, prefix: i64, window_ms: u64) {
+    let turn = three_destinations().await;
+    let (source, destination) = (turn.source, turn.destination);
+    let (far, holes) = (OldLog::starting_at(prefix), OldLog::changelog(400));
+    let mut rounds = Vec::new();
+    for _ in 0..scaled(5, 30) {
+        let (events, changelog) = (unique("old-events"), unique("old-changelog"));
+        source.create_topic(&events, 2, 1, &[]).await;
+        source.create_topic(&changelog, 2, 1, COMPACTED).await;
+        rounds.push((events, changelog));
+    }
+    let logs = rounds
+        .iter()
+        .flat_map(|(events, changelog)| [(events.as_str(), far), (changelog.as_str(), holes)]);
+    age(source, &logs.collect::<Vec<_>>()).await;
+
+    let mut random = StdRng::seed_from_u64(seed());
+    for (round, (events, changelog)) in rounds.iter().enumerate() {
+        let topics = [events.as_str(), changelog.as_str()];
+        let mut daemon = start(source, destination, &topics, method);
+        wait_begun(destination, &topics).await;
+        let delay = Duration::from_millis(random.random_range(0..window_ms));
+        sleep(delay).await;
+        let victim = match round {
+            2 | 14 | 26 => random.random_range(1..=3),
+            4 | 20 => CONTROLLER_ID,
+            _ => US,
+        };
+        eprintln!("round {round}: node {victim} is killed {delay:?} into the copy");
+        if victim == US {
+            daemon.kill();
+            daemon.start_again();
+        } else {
+            destination.kill(victim);
+            destination.start_all();
+        }
+        wait_mirroring(&mut [&mut daemon], 4).await;
+        assert_no_filler(destination, changelog, 2, holes);
+        destination.wait_ready().await;
+        assert_copied(&turn, events, far).await;
+        assert_copied(&turn, changelog, holes).await;
+        // Without a broker or the controller truemirror may go on with control records.
+        if victim == US {
+            assert_holes_cost_nothing(&turn, changelog, 2);
+        }
+        assert_verified(&daemon).await;
+        end(&mut daemon).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn kills_during_turns_lose_nothing_and_leave_no_replica_behind() {
+    copy_with_kills("takeover", FAR, 1_000).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn kills_during_bulk_fills_lose_nothing_and_show_no_filler() {
+    copy_with_kills("append", 2_000_000, 5_000).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_stop_in_a_bulk_fill_leaves_no_filler() {
+    let turn = three_destinations().await;
+    let (source, destination) = (turn.source, turn.destination);
+    // The stop comes long before the end of this log.
+    let (topic, log) = (unique("old-stopped"), OldLog::changelog(100_000));
+    source.create_topic(&topic, 1, 1, COMPACTED).await;
+    age(source, &[(&topic, log)]).await;
+    let mut daemon = start(source, destination, &[&topic], "append");
+    let is_in_bulk = |status: &serde_json::Value| reason(status, &topic, 0).contains("in bulk");
+    daemon.wait_until("a bulk fill", is_in_bulk).await;
+    wait_begun(destination, &[&topic]).await;
+    stop_and_time(&mut daemon, &topic, 1).await;
+
+    // The last offset has the control record of the stop.
+    let copied = end_of(destination, &topic).await - 1;
+    assert!(copied < log.end(), "the stop came after the copy");
+    let part = OldLog {
+        records: (copied + log.stride - 1) / log.stride,
+        ..log
+    };
+    assert_no_filler(destination, &topic, 1, part);
+    let originals = read_all(&source.direct_bootstrap(), &topic, "read_committed").await;
+    let originals = BTreeSet::from_iter(originals);
+    let found = read_all(&destination.direct_bootstrap(), &topic, "read_uncommitted").await;
+    assert_eq!(found.iter().find(|line| !originals.contains(*line)), None);
+    assert_eq!(found.len() as i64, part.records);
+    let configs = source
+        .describe_config(&ConfigOf::Topic(topic.clone()))
+        .await;
+    for key in ["cleanup.policy", "segment.ms", "min.cleanable.dirty.ratio"] {
+        wait_config(destination, &topic, key, &configs[key]).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_cleaner_that_is_off_is_named_and_control_records_take_over() {
+    let turn = old_pair().await;
+    let source = turn.source;
+    let options = ClusterOptions::new("old-no-cleaner").with("log.cleaner.enable", "false");
+    let destination = &KafkaCluster::start(options).await;
+    let (topic, log) = (unique("old-uncleaned"), OldLog::changelog(400));
+    source.create_topic(&topic, 1, 1, COMPACTED).await;
+    age(source, &[(&topic, log)]).await;
+
+    let mut daemon = start(source, destination, &[&topic], "append");
+    let is_named = |status: &serde_json::Value| reason(status, &topic, 0).contains("cleaner");
+    daemon.wait_until("the reason", is_named).await;
+    arrives(source, destination, &[&topic]).await;
+    assert_no_filler(destination, &topic, 1, log);
+    assert_verified(&daemon).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_gap_gets_control_records_until_its_reader_leaves() {
+    let turn = old_pair().await;
+    let (topic, group) = (unique("old-read"), unique("reader"));
+    // Control records would take longer than the test waits.
+    let log = OldLog::starting_at(100_000_000);
+    let mut daemon = outage(&turn, &topic, "append", log).await;
+    let reader = member(turn.destination, &group, &topic, "classic").await;
+
+    daemon.start_again();
+    let is_named = |status: &serde_json::Value| reason(status, &topic, 0).contains(&group);
+    daemon.wait_until("the reason", is_named).await;
+    let so_far = batches_of_replica(turn.destination, 1, &topic, 0);
+    assert_eq!(visible(&so_far), 10);
+    reader.unsubscribe();
+    tokio::task::spawn_blocking(move || drop(reader))
+        .await
+        .unwrap();
+    assert_copied(&turn, &topic, log).await;
+    assert_verified(&daemon).await;
+}
