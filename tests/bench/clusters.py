@@ -8,7 +8,7 @@ import string
 import struct
 import time
 
-from processes import DEADLINE, HERE, REPOSITORY, checked, cpu_seconds, free_ports, say, start, wait_until
+from processes import DEADLINE, HERE, REPOSITORY, checked, cpu_seconds, end, free_ports, say, start, wait_until
 from protocol import Client
 
 TOPIC = "bench"
@@ -46,9 +46,9 @@ class Cluster:
         self.class_path = (kafka / "classpath").read_text()
         self.tls_ports = free_ports(brokers) if certificate else []
         self.ports = free_ports(brokers + 1)
-        controller = self.ports.pop()
+        controller = self.controller_port = self.ports.pop()
         cluster_id = uuid()
-        self.brokers = []
+        self.brokers, self.commands = [], []
         for node, port in enumerate(self.ports, 1):
             data = self.directory / f"data-{node}"
             shutil.copytree(kafka / "template", data)
@@ -84,6 +84,7 @@ group.initial.rebalance.delay.ms=0
 log.segment.delete.delay.ms=1000
 {secured(certificate)}{more}""")
             command = ["java", f"-Xms{heap}", f"-Xmx{heap}", *KAFKA_JVM, "-cp", self.class_path, "kafka.Kafka", properties]
+            self.commands.append(command)
             self.brokers.append(start(command, self.directory / f"{node}.log"))
 
     @property
@@ -104,8 +105,16 @@ log.segment.delete.delay.ms=1000
                 return False
         wait_until(f"cluster {self.name}", DEADLINE, ready, 0.2)
 
-    def create_topic(self, name, partitions, replication_factor):
-        Client(self.ports[0]).create_topic(name, partitions, replication_factor)
+    def stop(self):
+        for process in reversed(self.brokers):
+            end(process, DEADLINE)
+
+    def start_again(self):
+        self.brokers = [start(command, self.directory / f"{node}-again.log") for node, command in enumerate(self.commands, 1)]
+        self.wait()
+
+    def create_topic(self, name, partitions, replication_factor, configs=()):
+        Client(self.ports[0]).create_topic(name, partitions, replication_factor, configs)
 
         def ready():
             for port in self.ports:
@@ -172,10 +181,10 @@ class Ends:
             if led:
                 self.parts.append((Client(port), led))
 
-    def look(self):
+    def look(self, timestamp=-1):
         ends = {}
         for client, partitions in self.parts:
-            ends.update(client.high_watermarks(self.topic, partitions))
+            ends.update(client.high_watermarks(self.topic, partitions, timestamp))
         return ends
 
     def drop_complete(self, wanted):

@@ -13,7 +13,9 @@ from clusters import KAFKA_JVM, TOPIC, Cluster, make_certificate, produce
 from processes import (DEADLINE, HERE, REPOSITORY, build, checked, cpu_seconds, end, free_ports, memory_mib, say, start,
                        wait_until)
 
-OURS = ["truemirror", "full-speed", "tls"]
+# Values of mirror.fill.method.
+METHODS = ["takeover", "append"]
+OURS = ["truemirror", "full-speed", "tls", *METHODS]
 
 
 @dataclasses.dataclass
@@ -44,7 +46,7 @@ class Result:
 class Pair:
     """A source and a destination."""
 
-    def __init__(self, options, directory, link=None, source_brokers=1, fills=1):
+    def __init__(self, options, directory, link=None, source_brokers=1, fills=1, source_lines=""):
         self.options, self.directory, self.started, self.checked = options, directory, 0, set()
         kafka = Path(checked([REPOSITORY / "tests/kafka/fetch", options.kafka_version]).strip())
         self.programs = build(options)
@@ -55,10 +57,10 @@ class Pair:
         java_bytes = (options.heap * (source_brokers + options.brokers) + 3) << 30
         self.memory = memory.keep(fills * options.size * (1 + options.brokers) + java_bytes)
         certificate = make_certificate(directory) if "tls" in options.only else None
-        self.source = Cluster("source", source_brokers, kafka, directory, certificate=certificate, link=link, heap=heap)
+        self.source = Cluster("source", source_brokers, kafka, directory, source_lines, certificate=certificate, link=link, heap=heap)
         self.destination = Cluster("destination", options.brokers, kafka, directory, certificate=certificate, heap=heap)
         self.source_servers = f"127.0.0.1:{link.port}" if link else self.source.servers
-        self.listener_port, self.http_port = free_ports(2)
+        self.listener_port, self.http_port, self.takeover_port = free_ports(3)
         self.source.wait()
         self.destination.wait()
 
@@ -135,11 +137,18 @@ class Pair:
         source = self.source.tls_servers if tls else self.source_servers
         destination = self.destination.tls_servers if tls else self.destination.servers
         security = f'protocol = "SSL"\nca_file = "{self.directory / "tls.crt"}"' if tls else ""
+        fill = f'[mirror.fill]\nmethod = "{name}"' if name in METHODS else ""
+        takeover = f"""[destination.takeover]
+controllers = ["127.0.0.1:{self.destination.controller_port}"]
+broker_id = 900
+bind = "127.0.0.1:{self.takeover_port}"
+"""
         config.write_text(f"""
 [destination]
 bootstrap_servers = {json.dumps(destination.split(","))}
 [destination.security]
 {security}
+{takeover if name == "takeover" else ""}
 [state]
 topic = "__mirror_state_{self.mirror}"
 partitions = 1
@@ -157,6 +166,8 @@ bootstrap_servers = {json.dumps(source.split(","))}
 {security}
 [mirror.topics]
 include = ["{topics}"]
+{f"replication_factor = {options.brokers}" if options.profile == "old" else ""}
+{fill}
 [mirror.append]
 acks = {'"all"' if options.acks == "all" else 1}
 {"back_off = false" if name == "full-speed" else ""}

@@ -51,10 +51,10 @@ class Client:
                         answer.take("i")
         return brokers, leaders
 
-    def create_topic(self, name, partitions, replication_factor):
-        configs = b"".join(text(key) + text(value) for key, value in
-                           [("compression.type", "producer"), ("message.timestamp.type", "CreateTime")])
-        topic = text(name) + struct.pack(">ihi", partitions, replication_factor, 0) + struct.pack(">i", 2) + configs
+    def create_topic(self, name, partitions, replication_factor, more=()):
+        pairs = [("compression.type", "producer"), ("message.timestamp.type", "CreateTime"), *more]
+        configs = b"".join(text(key) + text(value) for key, value in pairs)
+        topic = text(name) + struct.pack(">ihi", partitions, replication_factor, 0) + struct.pack(">i", len(pairs)) + configs
         answer = self.call(19, 2, struct.pack(">i", 1) + topic + struct.pack(">ib", 30_000, 0))
         answer.take("i"), answer.take("i"), answer.text()
         error = answer.take("h")
@@ -66,9 +66,10 @@ class Client:
         error = answer.take("h")
         assert error == 0, f"delete {name}: error {error}"
 
-    def high_watermarks(self, topic, partitions):
+    def high_watermarks(self, topic, partitions, timestamp=-1):
+        """With a timestamp: the first offsets that have this one or a later one."""
         body = struct.pack(">ii", -1, 1) + text(topic) + struct.pack(">i", len(partitions))
-        body += b"".join(struct.pack(">iq", partition, -1) for partition in partitions)
+        body += b"".join(struct.pack(">iq", partition, timestamp) for partition in partitions)
         answer = self.call(2, 1, body)
         ends = {}
         for _ in range(answer.take("i")):
