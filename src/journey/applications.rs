@@ -182,8 +182,12 @@ impl Applications {
     }
 
     pub(super) fn add_topic(&mut self) {
+        self.add_topic_with(one_of(&TOPIC_CONFIGS));
+    }
+
+    pub(super) fn add_topic_with(&mut self, own: &[(&str, &str)]) {
         let name: Arc<str> = format!("t{}", self.topics.len()).into();
-        let own = one_of(&TOPIC_CONFIGS).iter();
+        let own = own.iter();
         let own: Configs = own
             .map(|(key, value)| ((*key).into(), (*value).into()))
             .collect();
@@ -233,6 +237,17 @@ impl Applications {
     pub(super) fn write_to_first_partition(&mut self) {
         let partition = self.partitions().remove(0);
         self.write_batch(&partition, None);
+    }
+
+    /// Writes a batch behind offsets that the cleaner has emptied. A topic without compaction gets a whole transaction.
+    pub(super) fn write_with_hole(&mut self, partition: &TopicPartition) {
+        if self.topics[&partition.topic].configs["cleanup.policy"].contains("compact") {
+            log(&mut self.cluster.state(), partition).skip(one_of(&[0, 1, 9, 80]));
+            self.write_batch(partition, None);
+        } else {
+            self.write_batch(partition, Some(TRANSACTIONAL[0]));
+            self.end_transaction(TRANSACTIONAL[0], chance(65));
+        }
     }
 
     fn is_fenced(&self, partition: &TopicPartition) -> bool {

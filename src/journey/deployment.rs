@@ -54,6 +54,8 @@ pub(super) struct Deployment {
     settings: Settings,
     /// A supervisor starts the processes again and again.
     pub(super) is_installed: bool,
+    /// With a `method`, each stretch of offsets without records counts as slow.
+    pub(super) fill_method: Option<&'static str>,
     refresh_interval: &'static str,
     processes: Vec<Process>,
 }
@@ -80,6 +82,7 @@ impl Deployment {
             destination: destination.clone(),
             settings,
             is_installed: false,
+            fill_method: None,
             refresh_interval: one_of(&["2s", "5s", "5s", "30s"]),
             processes: (first_port..).take(count).map(process).collect(),
         }
@@ -104,6 +107,10 @@ impl Deployment {
             true => format!(r#"pair = "{to}-to-{from}""#),
             false => String::new(),
         };
+        let fill = match self.fill_method {
+            Some(method) => format!(r#"fill = {{ method = "{method}", threshold = "0s" }}"#),
+            None => String::new(),
+        };
         let text = format!(
             r#"
             listener.bind = "127.0.0.1:{port}"
@@ -121,6 +128,7 @@ impl Deployment {
             source.bootstrap_servers = ["{source}"]
             topics = {{ include = ["{include}"], on_unselected = "keep" }}
             groups.interval = "2s"
+            {fill}
             policy = {{ on_divergence = "{on_divergence}", rescue = {rescue} }}
             "#
         );

@@ -154,6 +154,39 @@ impl Pair<'_> {
         }
     }
 
+    /// The copy has the source's records up to its own last record. It may lack the later ones.
+    pub(super) fn has_first_records(&self) -> Result<(), String> {
+        let needed = self.applications.needed();
+        let (mut source, mut copy) = (self.source.state(), self.copy.state());
+        for partition in self.applications.partitions() {
+            let (topic, index) = (&partition.topic, partition.partition);
+            let (Ok(source), Ok(copy)) =
+                (source.partition(topic, index), copy.partition(topic, index))
+            else {
+                continue;
+            };
+            let (originals, mut copied) = (source.log.committed(), copy.log.committed());
+            copied.retain(|one| one.value.is_some() && one.offset >= source.log.start());
+            let is_compacted =
+                self.applications.topics()[topic].configs["cleanup.policy"].contains("compact");
+            let is_right = |one: &Record| {
+                let original = originals.iter().find(|other| other.offset == one.offset);
+                original.map_or(is_compacted, |original| original == one)
+            };
+            let last = copied.last().map_or(-1, |last| last.offset);
+            let is_skipped = |one: &&Record| {
+                one.offset < last
+                    && number(one).is_some_and(|number| needed.contains(&number))
+                    && !copied.contains(one)
+            };
+            let wrong = copied.iter().find(|one| !is_right(one));
+            if let Some(record) = wrong.or_else(|| originals.iter().find(is_skipped)) {
+                return Err(format!("the copy differs: {partition} at {record:?}"));
+            }
+        }
+        Ok(())
+    }
+
     /// Each offset that a group has at the source has arrived.
     pub(super) fn has_equal_offsets(&self) -> Result<(), String> {
         let (mut source, mut copy) = (self.source.state(), self.copy.state());

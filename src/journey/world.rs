@@ -12,7 +12,7 @@ use super::applications::{Applications, Numbers, number, numbers};
 use super::chance::{below, chance, millis_below, offset_between, one_of};
 use super::deployment::{Deployment, STATE_PARTITIONS, Settings};
 use super::kafka::log::Log;
-use super::kafka::{Configs, Kafka, State};
+use super::kafka::{Cleaner, Configs, Kafka, State};
 use super::story::Story;
 use crate::domain::state_topic::route::of_mirror;
 use crate::domain::types::{ProducerEpoch, TopicPartition};
@@ -135,6 +135,49 @@ impl World {
         world
     }
 
+    /// Two clusters whose mirrors fill with `method`. The second cluster has this `cleaner`.
+    pub(super) fn with_fills(story: Story, method: &'static str, cleaner: Cleaner) -> Self {
+        let clusters = vec![Kafka::new("a", 9_092), Kafka::new("b", 9_093)];
+        let failing = if chance(20) { 0.01 } else { 0.0 };
+        for (cluster, cleaner) in clusters.iter().zip([Cleaner::On, cleaner]) {
+            let mut state = cluster.state();
+            state.add_cleaner(cleaner);
+            state.failing = failing;
+        }
+        let settings = Settings {
+            include: "t.*",
+            on_divergence: "fail",
+            rescue: true,
+            has_pair: false,
+        };
+        let mirrors = [(0, 1, 7_000), (1, 0, 7_010)].map(|(from, to, port)| {
+            let mut mirror = Deployment::new(&clusters[from], &clusters[to], settings, port);
+            mirror.fill_method = Some(method);
+            RefCell::new(mirror)
+        });
+        let (kills, removals) = (one_of(&[0, 1, 3]), one_of(&[0, 0, 4]));
+        info!(
+            method,
+            ?cleaner,
+            failing,
+            kills,
+            removals,
+            "the journey begins"
+        );
+        Self {
+            neighbour: None,
+            mirrors: mirrors.into(),
+            applications: RefCell::new(Applications::new(clusters[0].clone())),
+            clusters,
+            events: Cell::new(Events::None),
+            may_grow: Cell::new(true),
+            story,
+            kills,
+            removals,
+            dropped: RefCell::default(),
+        }
+    }
+
     pub(super) fn has_retention(&self) -> bool {
         self.removals > 0
     }
@@ -168,6 +211,39 @@ impl World {
                 self.let_applications_work(events);
             }
         }
+    }
+
+    /// Lets the cleaners work on the logs whose configs ask for it, without end.
+    pub(super) async fn clean_logs(&self) {
+        loop {
+            sleep(millis_below(3_000)).await;
+            let partitions = self.applications.borrow().partitions();
+            for cluster in &self.clusters {
+                for partition in &partitions {
+                    if cluster.state().is_to_be_cleaned(partition) {
+                        info!(cluster = cluster.state().name, %partition, "the cleaner works");
+                        self.shrink(cluster, partition, Log::clean);
+                    }
+                }
+            }
+        }
+    }
+
+    /// Retention or the cleaner changes a log. The records that go are nobody's fault.
+    pub(super) fn shrink(
+        &self,
+        cluster: &Kafka,
+        partition: &TopicPartition,
+        shrink: impl FnOnce(&mut Log),
+    ) {
+        let removed = cluster.change(|state| {
+            let found = state.partition(&partition.topic, partition.partition);
+            let log = &mut found.unwrap().log;
+            let before = numbers(log);
+            shrink(log);
+            &before - &numbers(log)
+        });
+        self.applications.borrow_mut().expire(removed);
     }
 
     pub(super) fn let_applications_work(&self, events: Events) {
@@ -216,6 +292,9 @@ impl World {
             let policy = state.config(topic, "cleanup.policy");
             let deletes = policy.contains("delete") && state.config(topic, "retention.ms") != "-1";
             let compacts = policy.contains("compact") && (!deletes || chance(70));
+            if compacts && !state.may_compact(topic, partition.partition) {
+                return None;
+            }
             let log = &mut state.partition(topic, partition.partition).ok()?.log;
             let mut before = numbers(log);
             let stable = log.last_stable();

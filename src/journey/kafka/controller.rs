@@ -1,28 +1,20 @@
 //! Replicas and leaders of partitions, and a second broker that registers for a takeover: the guest. The real broker follows the guest
 //! while the guest leads.
 
-use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::io::AsyncWriteExt;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep};
 
 use super::log::Log;
-use super::{BROKER, Destruction, Kafka, State, read_frame};
-use crate::domain::types::{BrokerId, LeaderEpoch, Uuid};
-use crate::host::simulated::connect;
+use super::{BROKER, Kafka, State};
+use crate::domain::types::{LeaderEpoch, Uuid};
 use crate::wire::api::broker_lifecycle::*;
-use crate::wire::api::fetch::{
-    FetchPartition, FetchRequest, FetchResponse, FetchTopic, ReplicaState,
-};
+use crate::wire::api::fetch::FetchRequest;
 use crate::wire::api::replicas::*;
 use crate::wire::error_code::ErrorCode;
-use crate::wire::frame::{RequestFrame, decode_response, response_correlation_id};
 
 /// `broker.session.timeout.ms`.
 const SESSION: Duration = Duration::from_secs(9);
-
-const FETCH_VERSION: i16 = 17;
 
 #[derive(Debug)]
 pub(super) struct Guest {
@@ -65,6 +57,10 @@ impl Partition {
         if leader == BROKER {
             self.log.begin_epoch(self.epoch);
         }
+    }
+
+    pub(crate) fn is_led_by_guest(&self) -> bool {
+        self.leader != BROKER
     }
 
     /// An unclean election: the new leader lacks the offsets from `end` on.
@@ -268,61 +264,6 @@ impl State {
             }
         }
     }
-
-    /// The broker's request for the partitions that the guest leads.
-    fn follower_request(&self) -> FetchRequest {
-        let topics = self.topics.values().flat_map(|topic| {
-            let all = (0..).zip(&topic.partitions);
-            let followed = all.filter(|(_, partition)| partition.leader != BROKER);
-            followed.map(|(index, partition)| FetchTopic {
-                topic: Arc::default(),
-                topic_id: topic.id,
-                partitions: vec![FetchPartition {
-                    partition: index,
-                    current_leader_epoch: partition.epoch,
-                    fetch_offset: partition.log.end(),
-                    last_fetched_epoch: partition.log.last_epoch(),
-                    ..FetchPartition::default()
-                }],
-            })
-        });
-        FetchRequest {
-            replica_state: ReplicaState {
-                replica_id: BrokerId(BROKER),
-                replica_epoch: 1,
-            },
-            max_wait_ms: 500,
-            topics: topics.collect(),
-            ..FetchRequest::default()
-        }
-    }
-
-    /// Kafka's `AbstractFetcherThread.getOffsetTruncationState`.
-    fn truncate_as_follower(&mut self, response: FetchResponse) {
-        for topic in response.responses {
-            for data in topic.partitions {
-                let leaders = data.diverging_epoch;
-                if leaders.end_offset >= 0
-                    && let Ok(name) = self.name_of(&topic.topic, topic.topic_id)
-                    && let Ok(partition) = self.partition(&name, data.partition_index)
-                    && partition.leader != BROKER
-                {
-                    let log = &mut partition.log;
-                    let end = match log.end_of(leaders.epoch) {
-                        Some((epoch, ours)) if epoch != leaders.epoch => ours,
-                        Some((_, ours)) => ours.min(leaders.end_offset),
-                        None => leaders.end_offset,
-                    };
-                    let records = log.count();
-                    log.truncate(end);
-                    if log.count() < records {
-                        self.destroyed.insert((name, Destruction::Truncated));
-                    }
-                    self.changes += 1;
-                }
-            }
-        }
-    }
 }
 
 impl Kafka {
@@ -339,25 +280,8 @@ impl Kafka {
             if last_heartbeat.elapsed() >= SESSION {
                 self.change(State::fence_guest);
             }
-            let request = self.state().follower_request();
-            if !request.topics.is_empty()
-                && let Ok(Some(response)) = timeout(SESSION, fetch_from(port, &request)).await
-            {
-                self.change(|state| state.truncate_as_follower(response));
-            }
+            self.fetch_from_guest(port).await;
             sleep(Duration::from_millis(30)).await;
         }
     }
-}
-
-async fn fetch_from(port: u16, request: &FetchRequest) -> Option<FetchResponse> {
-    let mut stream = connect(port).ok()?;
-    let request = RequestFrame::encode(request, FETCH_VERSION, "broker").unwrap();
-    stream
-        .write_all_buf(&mut request.number(1).unwrap())
-        .await
-        .ok()?;
-    let mut frame = read_frame(&mut stream).await?;
-    response_correlation_id(&mut frame).unwrap();
-    Some(decode_response::<FetchRequest>(FETCH_VERSION, &mut frame).unwrap())
 }

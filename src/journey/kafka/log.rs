@@ -47,6 +47,10 @@ pub(crate) struct Log {
     aborted: Vec<(ProducerId, Range<i64>)>,
     /// Only tiered storage has the records below this offset.
     pub(crate) uploaded_end: i64,
+    /// The first batch of the active segment.
+    active: Option<BatchHeader>,
+    /// The cleaner has passed the closed segments below this offset.
+    cleaned_end: i64,
 }
 
 impl Log {
@@ -141,6 +145,13 @@ impl Log {
         all.filter(|record| record.offset >= self.start).collect()
     }
 
+    /// The offset of the first such record that a consumer gets.
+    pub(crate) fn first_without_key(&self) -> Option<i64> {
+        let mut records = self.committed().into_iter();
+        let found = records.find(|record| record.key.is_none());
+        found.map(|record| record.offset)
+    }
+
     /// Checks the sequence of a batch. Returns the header from the log if the batch is a repetition.
     pub(crate) fn check(&self, sent: &BatchHeader) -> Result<Option<BatchHeader>, ErrorCode> {
         let Some(known) = self.producers.get(&sent.producer_id) else {
@@ -205,11 +216,64 @@ impl Log {
         bytes.extend_from_slice(&batch[8..12]);
         bytes.put_i32(self.last_epoch().0);
         bytes.extend_from_slice(&batch[16..]);
-        let batch = only_batch(bytes.freeze());
+        self.add(only_batch(bytes.freeze()), aborts);
+        base
+    }
+
+    fn add(&mut self, batch: RawBatch, aborts: bool) {
         self.end = batch.header.end_offset();
+        self.active.get_or_insert(batch.header);
         self.remember(batch.header, aborts);
         self.batches.push(batch);
-        base
+    }
+
+    /// Takes a batch with its offsets and its leader epoch. A follower checks no sequence.
+    pub(crate) fn append_as_follower(&mut self, batch: RawBatch) {
+        let epoch = batch.header.partition_leader_epoch;
+        if epoch != self.last_epoch() {
+            self.epochs.retain(|(_, start)| *start < self.end);
+            self.epochs.push((epoch, batch.header.base_offset));
+        }
+        self.add(batch, false);
+    }
+
+    /// Kafka's `truncateFullyAndStartAt`: the log forgets its records, its epochs and its producers.
+    pub(crate) fn start_anew(&mut self, start: i64) {
+        *self = Self {
+            start,
+            end: start,
+            ..Self::default()
+        };
+    }
+
+    /// Passes offsets whose records are gone by now. A batch or a new start must follow.
+    pub(crate) fn skip(&mut self, offsets: i64) {
+        self.end += offsets;
+    }
+
+    /// Kafka's `LogSegment.shouldRoll` for the last batch. Only the times of the records count, not the broker's clock.
+    pub(crate) fn roll(&mut self, segment_ms: i64) {
+        if let (Some(first), Some(last)) = (self.active, self.batches.last())
+            && last.header.max_timestamp - first.max_timestamp > segment_ms
+        {
+            self.active = Some(last.header);
+        }
+    }
+
+    /// The end of the offsets that the cleaner may read: never the active segment.
+    fn cleanable_end(&self) -> i64 {
+        let closed_end = self.active.map_or(self.end, |first| first.base_offset);
+        closed_end.min(self.last_stable())
+    }
+
+    pub(crate) fn is_dirty(&self) -> bool {
+        self.cleanable_end() > self.cleaned_end.max(self.start)
+    }
+
+    /// One pass of the cleaner over the closed segments.
+    pub(crate) fn clean(&mut self) {
+        self.cleaned_end = self.cleanable_end();
+        self.compact(self.cleaned_end);
     }
 
     fn remember(&mut self, header: BatchHeader, aborts: bool) {
@@ -262,6 +326,8 @@ impl Log {
         self.batches.retain(|batch| batch.header.base_offset < end);
         self.epochs.retain(|(_, start)| *start < end);
         (self.start, self.end) = (self.start.min(end), end);
+        self.active = self.active.filter(|first| first.base_offset < end);
+        self.cleaned_end = self.cleaned_end.min(end);
         let mut aborted = std::mem::take(&mut self.aborted);
         aborted.retain(|(_, offsets)| offsets.end < end);
         self.producers.clear();
@@ -313,7 +379,8 @@ impl Log {
                 if header.has(BatchHeader::TRANSACTIONAL) {
                     in_transaction.insert(by);
                 }
-                kept.retain(|record| newest.get(&record.key) == Some(&record.offset));
+                // Kafka's `Cleaner.shouldRetainRecord` keeps no record without a key.
+                kept.retain(|one| one.key.is_some() && newest.get(&one.key) == Some(&one.offset));
             }
             // The cleaner keeps the last batch of its range and of each producer, also without records.
             let last_of_producer = self.producers.get(&by).and_then(|one| one.window.last());

@@ -2,7 +2,9 @@
 //! simulated port. Elections and slow followers are the subject of `mirror/simulation`. Must not know its clients.
 
 mod acls;
+mod cleaner;
 mod controller;
+mod follower;
 mod groups;
 pub(super) mod log;
 mod records;
@@ -20,6 +22,7 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout_at};
 
 pub(super) use self::acls::{APPLICATIONS, TRUEMIRROR};
+pub(super) use self::cleaner::Cleaner;
 use self::controller::Guest;
 pub(super) use self::groups::Commit;
 use self::groups::Group;
@@ -51,6 +54,19 @@ pub(super) enum Destruction {
     Truncated,
 }
 
+/// How a log has passed offsets that have no record at the source.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Fill {
+    /// The log has begun anew at the guest's start.
+    Jump,
+    /// The guest has served batches with a hole.
+    ServedHole,
+    /// The records of a prefix.
+    EmptyRecords,
+    RecordsWithoutKey,
+    ControlRecord,
+}
+
 #[derive(Debug, Default)]
 pub(super) struct State {
     pub(super) name: &'static str,
@@ -78,6 +94,9 @@ pub(super) struct State {
     pub(super) changes: u64,
     /// Topics that have lost records through a request.
     pub(super) destroyed: BTreeSet<(Arc<str>, Destruction)>,
+    pub(super) cleaner: Option<Cleaner>,
+    /// Of the applications' topics.
+    pub(super) fills: BTreeSet<Fill>,
 }
 
 impl State {

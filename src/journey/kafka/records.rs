@@ -8,7 +8,7 @@ use kafka_protocol::messages::list_transactions_response::TransactionState;
 use kafka_protocol::messages::{ListTransactionsRequest, ListTransactionsResponse};
 
 use super::log::{Log, only_batch, records};
-use super::{BROKER, Kafka, State, TRUEMIRROR};
+use super::{BROKER, Fill, Kafka, State, TRUEMIRROR};
 use crate::domain::topics::rescue::is_rescue_topic;
 use crate::domain::types::{BrokerId, LeaderEpoch, ProducerEpoch, ProducerId};
 use crate::host::random::random;
@@ -24,7 +24,11 @@ use crate::wire::api::produce::{
 };
 use crate::wire::api::producers::*;
 use crate::wire::api::txn_markers::*;
+use crate::wire::empties::is_empty;
 use crate::wire::error_code::ErrorCode;
+
+/// No journey fills so many offsets with records. A process that tries it would keep the test busy for hours.
+const MOST_FILLED: i64 = 50_000;
 
 impl Kafka {
     pub(super) async fn fetch(&self, request: FetchRequest) -> FetchResponse {
@@ -175,8 +179,13 @@ impl State {
         if let Some(earlier) = repeated {
             return Ok((earlier.base_offset, earlier.max_timestamp));
         }
-        let is_compacted = self.config(topic, "cleanup.policy").contains("compact");
-        if is_compacted && records(&batch).iter().any(|record| record.key.is_none()) {
+        assert!(
+            i64::from(batch.header.record_count) < MOST_FILLED,
+            "{topic} gets a fill that is too large to append"
+        );
+        let records = records(&batch);
+        let lacks_key = records.iter().any(|record| record.key.is_none());
+        if lacks_key && self.config(topic, "cleanup.policy").contains("compact") {
             return Err(ErrorCode::INVALID_RECORD);
         }
         let ahead = self.config(topic, "message.timestamp.after.max.ms");
@@ -185,11 +194,19 @@ impl State {
         }
         let is_stamped = self.config(topic, "message.timestamp.type") == "LogAppendTime";
         let time = if is_stamped { self.now_ms() } else { -1 };
-        Ok((
-            self.led(topic, index, LeaderEpoch::NONE)?
-                .append(&batch.bytes),
-            time,
-        ))
+        let log = self.led(topic, index, LeaderEpoch::NONE)?;
+        let base_offset = log.append(&batch.bytes);
+        let fill = match lacks_key {
+            true => Some(Fill::RecordsWithoutKey),
+            false => records.iter().any(is_empty).then_some(Fill::EmptyRecords),
+        };
+        self.appended(topic, index, fill);
+        Ok((base_offset, time))
+    }
+
+    fn appended(&mut self, topic: &str, index: i32, fill: Option<Fill>) {
+        self.roll(topic, index);
+        self.fills.extend(fill.filter(|_| !topic.starts_with("__")));
     }
 
     pub(super) fn write_markers(
@@ -204,8 +221,16 @@ impl State {
                 let partitions = topic.partition_indexes.iter().map(|index| {
                     let log = self.led(&topic.name, *index, LeaderEpoch::NONE);
                     let ended = log.and_then(|log| {
+                        assert!(
+                            log.end() - log.start() < MOST_FILLED,
+                            "{} gets control records without end",
+                            topic.name
+                        );
                         log.end_transaction(producer, marker.transaction_result, now)
                     });
+                    if ended.is_ok() {
+                        self.appended(&topic.name, *index, Some(Fill::ControlRecord));
+                    }
                     WritableTxnMarkerPartitionResult {
                         partition_index: *index,
                         error_code: ended.err().unwrap_or_default(),

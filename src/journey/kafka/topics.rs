@@ -56,7 +56,7 @@ impl Topic {
     }
 }
 
-fn configs<const N: usize>(pairs: [(&str, &str); N]) -> Configs {
+pub(super) fn configs<const N: usize>(pairs: [(&str, &str); N]) -> Configs {
     pairs.map(|(key, value)| (key.into(), value.into())).into()
 }
 
@@ -190,7 +190,8 @@ impl State {
         &self,
         request: DescribeConfigsRequest,
     ) -> DescribeConfigsResponse {
-        let (none, of_broker) = (Configs::new(), broker_configs());
+        let (none, mut of_broker) = (Configs::new(), broker_configs());
+        of_broker.extend(self.cleaner_configs());
         let results = request.resources.into_iter().map(|resource| {
             let result = DescribeConfigsResult::default()
                 .with_resource_type(resource.resource_type)

@@ -1,5 +1,6 @@
 //! The operator of a journey: follows `docs/runbook.md` through failovers and ways back, and checks the promises after each step.
 
+pub(super) mod old_sources;
 mod switches;
 
 use std::cell::RefCell;
@@ -553,4 +554,12 @@ impl<'w> Operator<'w> {
         mirror.kill_all();
         self.world.events.set(events);
     }
+}
+
+/// A cluster returns as it was. The processes beside it have lived on.
+async fn restart(cluster: &Kafka) {
+    cluster.kill().await;
+    cluster.change(abort_open_transactions);
+    info!(cluster = cluster.state().name, "a cluster returns");
+    cluster.start();
 }

@@ -8,14 +8,14 @@ use serde_json::Value;
 use tokio::time::{Instant, sleep};
 use tracing::info;
 
-use super::{Mirror, Operator};
+use super::{Mirror, Operator, restart};
 use crate::domain::types::TopicPartition;
 use crate::journey::announcements::Announcements;
 use crate::journey::applications::FORGOTTEN;
 use crate::journey::chance::{below, chance, millis_below, one_of};
 use crate::journey::deployment::Outcome;
 use crate::journey::kafka::{APPLICATIONS, Kafka, State, TRUEMIRROR};
-use crate::journey::world::{Events, World, abort_open_transactions};
+use crate::journey::world::{Events, World};
 
 /// The pause of a producer that keeps a source from being quiet.
 const STEADY: Duration = Duration::from_millis(400);
@@ -443,12 +443,4 @@ impl<'w> Operator<'w> {
         )
         .await;
     }
-}
-
-/// A cluster returns as it was. The processes beside it have lived on.
-async fn restart(cluster: &Kafka) {
-    cluster.kill().await;
-    cluster.change(abort_open_transactions);
-    info!(cluster = cluster.state().name, "a cluster returns");
-    cluster.start();
 }
