@@ -5,9 +5,10 @@
 //! The mirror is the real one, with its client and its decisions; only brokers, the group and the state topic are models. Its clock stands
 //! still while there is work to do, so a schedule of minutes takes milliseconds.
 //!
-//! This file has the events, `schedule` their order, and `promises` the invariants.
+//! This file has the events, `schedule` and `gaps` their order, and `promises` the invariants.
 
 mod configs;
+mod gaps;
 mod kafka;
 mod log;
 mod process;
@@ -45,13 +46,15 @@ struct World {
     processes: Vec<Process>,
     /// The process that the group gives the partition.
     owner: usize,
+    /// `mirror.fill.threshold`, unless it has its default.
+    threshold: Option<Duration>,
     exceptions: Exceptions,
     begun: Instant,
     story: String,
 }
 
 impl World {
-    async fn new(seed: u64) -> Self {
+    async fn new(seed: u64, threshold: Option<Duration>) -> Self {
         warnings::take();
         let mut rng = StdRng::seed_from_u64(seed);
         let neighbours = [0, 0, 1, 2][rng.random_range(0..4)];
@@ -61,7 +64,8 @@ impl World {
         let mut processes = Vec::new();
         for _ in 0..2 {
             let rng = StdRng::seed_from_u64(rng.random());
-            processes.push(Process::start(&source, &destination, &states, rng));
+            let process = Process::start(&source, &destination, &states, threshold, rng);
+            processes.push(process);
         }
         let operator = states
             .topic
@@ -88,6 +92,7 @@ impl World {
             operator,
             processes,
             owner: 0,
+            threshold,
             exceptions: Exceptions::default(),
             begun: Instant::now(),
             story: format!("seed {seed}\n"),
@@ -260,7 +265,8 @@ impl World {
     fn restart(&mut self, at: usize) {
         self.note(format!("process {at} is killed and started again"));
         let rng = StdRng::seed_from_u64(self.rng.random());
-        let new = Process::start(&self.source, &self.destination, &self.states, rng);
+        let (source, destination) = (&self.source, &self.destination);
+        let new = Process::start(source, destination, &self.states, self.threshold, rng);
         self.only_owners_wrote();
         drop(std::mem::replace(&mut self.processes[at], new));
         self.processes[at].assign(at == self.owner);

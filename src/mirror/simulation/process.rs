@@ -59,6 +59,7 @@ impl Process {
         source: &Kafka,
         destination: &Kafka,
         states: &Arc<States>,
+        threshold: Option<Duration>,
         mut rng: StdRng,
     ) -> Self {
         let (membership, group) = GroupHandle::alone(Duration::from_secs(36_000));
@@ -80,7 +81,10 @@ impl Process {
             cluster(Side::Destination, Arc::new(witness.clone())),
         );
         let count = 1 + i32::try_from(source.state().neighbours.len()).unwrap();
-        let (parts, channels) = parts(clusters, count, handle, group.clone(), metrics);
+        let (mut parts, channels) = parts(clusters, count, handle, group.clone(), metrics);
+        if let Some(threshold) = threshold {
+            parts.config.fill.threshold = threshold;
+        }
         let (frozen, is_frozen) = watch::channel(false);
         let mut tasks = JoinSet::new();
         let contact = Arc::clone(&parts.source_contact);

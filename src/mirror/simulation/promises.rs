@@ -8,6 +8,7 @@ use tokio::time::{Instant, sleep};
 use super::log::Content;
 use super::process::key;
 use super::{World, warnings};
+use crate::domain::fill::FillStage;
 use crate::domain::state_topic::state::PartitionState;
 use crate::kafka::cluster::Side;
 
@@ -21,6 +22,8 @@ pub(super) struct Exceptions {
     pub(super) prefix_end: i64,
     /// The stop came before the first MIRRORING. If the stop is disturbed, the prefix can stay, as `docs/mirroring.md` says.
     pub(super) may_keep_prefix: bool,
+    /// The copy was MIRRORING when it ended here, so later empty records belong to gaps.
+    pub(super) mirrored_from: Option<i64>,
     /// Gaps that an operator has seen and cleared.
     pub(super) noted_gaps: Vec<(i64, i64)>,
     /// A stop cannot get the last records. It may write control records from this offset on.
@@ -49,6 +52,9 @@ impl World {
         let found = self.recorded();
         if found.state != wanted {
             return Some(format!("it is {found:?}, not {wanted}"));
+        }
+        if wanted == PartitionState::Mirroring && found.fill_stage != FillStage::None {
+            return Some(format!("it still fills a gap: {found:?}"));
         }
         let (source, destination) = (self.source.state(), self.destination.state());
         let (from, to) = (&source.log, &destination.log);
@@ -82,14 +88,32 @@ impl World {
                 "stands still: {lacks}\n{}",
                 self.story
             );
+            self.no_empty_record_is_shown();
             sleep(Duration::from_millis(200)).await;
         }
         self.note(format!("{wanted} after {:?}", begun.elapsed()));
+        self.no_empty_record_is_shown();
         self.compare();
         if wanted == PartitionState::Stopped {
             self.missing_records_are_logged();
         }
         self.only_owners_wrote();
+    }
+
+    /// The empty records of a gap exist only while the state topic has the stage that tells the next owner to remove them.
+    pub(super) fn no_empty_record_is_shown(&self) {
+        if self.exceptions.mirrored_from.is_none() {
+            return;
+        }
+        let (found, story) = (self.recorded(), &self.story);
+        if found.fill_stage == FillStage::Prefix && found.state != PartitionState::Stopped {
+            return;
+        }
+        assert_eq!(found.fill_stage, FillStage::None, "{found:?}\n{story}");
+        let log = &self.destination.state().log;
+        let mut shown = log.visible().split_off(&log.start).into_iter();
+        let empty = shown.find(|(_, (_, _, value))| value.is_none());
+        assert_eq!(empty, None, "an empty record has no stage\n{story}");
     }
 
     /// The stopped copy has no record behind its recorded end.
@@ -172,17 +196,19 @@ impl World {
         for offset in 0..destination.log.end() {
             let (seen, copied) = (seen.get(&offset), copied.get(&offset));
             let is_removed = offset < source.log.start;
+            let is_said = gaps
+                .iter()
+                .any(|(from, end)| (*from..*end).contains(&offset));
             let is_excepted = match copied {
                 None => {
-                    let is_said = gaps
-                        .iter()
-                        .any(|(from, end)| (*from..*end).contains(&offset));
                     is_removed && is_said
                         || exceptions.given_up_from.is_some_and(|from| offset >= from)
                 }
                 // Only the records of a prefix have no value.
                 Some((_, _, None)) => {
-                    is_removed && (offset < destination.log.start || exceptions.may_keep_prefix)
+                    is_removed
+                        && (offset < destination.log.start || exceptions.may_keep_prefix)
+                        && (is_said || exceptions.mirrored_from.is_none_or(|from| offset < from))
                 }
                 Some(_) => false,
             };

@@ -77,7 +77,7 @@ async fn schedule(world: &mut World) {
 
 impl World {
     /// The disorder ends, and the copy catches up.
-    async fn heal(&mut self) {
+    pub(super) async fn heal(&mut self) {
         let was_slow = self.states.is_slow.load(Ordering::Relaxed);
         self.calm();
         if was_slow {
@@ -121,7 +121,7 @@ impl World {
         }
     }
 
-    fn give_up_the_rest(&mut self) {
+    pub(super) fn give_up_the_rest(&mut self) {
         self.exceptions.given_up_from = Some(self.destination.state().log.high_watermark);
     }
 
@@ -181,7 +181,7 @@ impl World {
     }
 
     /// The operator pauses or stops, while the destination and the processes are disturbed.
-    async fn end(&mut self, change: TopicChange) {
+    pub(super) async fn end(&mut self, change: TopicChange) {
         let wanted = match change {
             TopicChange::Pause => PartitionState::Paused,
             _ => PartitionState::Stopped,
@@ -262,7 +262,7 @@ impl World {
 fn simulate(seed: u64) -> Result<u64, String> {
     let _collecting = warnings::collect();
     seeds::run(seed, async {
-        let mut world = World::new(seed).await;
+        let mut world = World::new(seed, None).await;
         schedule(&mut world).await;
         world.digest()
     })

@@ -11,7 +11,9 @@ use std::time::Duration;
 use bytes::{Buf, Bytes};
 use futures::FutureExt;
 use futures::future::BoxFuture;
-use kafka_protocol::messages::{DescribeConfigsRequest, MetadataRequest};
+use kafka_protocol::messages::{
+    DescribeConfigsRequest, ListGroupsRequest, ListGroupsResponse, MetadataRequest,
+};
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream};
@@ -302,6 +304,10 @@ impl Kafka {
             ApiVersionsRequest::API_KEY => request.respond::<ApiVersionsRequest>(&versions()),
             MetadataRequest::API_KEY => request.respond::<MetadataRequest>(&self.metadata()),
             DescribeConfigsRequest::API_KEY => request.reply(configs),
+            // No group reads the copy.
+            ListGroupsRequest::API_KEY => {
+                request.respond::<ListGroupsRequest>(&ListGroupsResponse::default())
+            }
             ListOffsetsRequest::API_KEY => request.reply(|body| self.offsets(broker, body)),
             DescribeProducersRequest::API_KEY => request.reply(|body| self.producers(broker, body)),
             DeleteRecordsRequest::API_KEY => {
@@ -375,6 +381,7 @@ fn versions() -> ApiVersionsResponse {
         ApiVersionsRequest::API_KEY,
         MetadataRequest::API_KEY,
         DescribeConfigsRequest::API_KEY,
+        ListGroupsRequest::API_KEY,
         ListOffsetsRequest::API_KEY,
         DescribeProducersRequest::API_KEY,
         DeleteRecordsRequest::API_KEY,
