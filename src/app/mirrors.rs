@@ -42,7 +42,7 @@ use crate::sync::removals::Previews;
 use crate::sync::switch::Switcher;
 use crate::sync::topics::{self, TopicsOptions};
 use crate::sync::write_fence::WriteFence;
-use crate::sync::{acls, epochs, group_configs, quotas, source_watch};
+use crate::sync::{acls, epochs, fill_configs, group_configs, quotas, source_watch};
 use crate::takeover::Takeover;
 
 /// Shared by all mirrors.
@@ -412,6 +412,7 @@ impl Mirrors {
             )));
         }
         sync_jobs.push(Box::pin(configs.run()));
+        sync_jobs.push(Box::pin(fill_configs::run(context.clone())));
         sync_jobs.push(Box::pin(switcher.run()));
         sync_jobs.push(Box::pin(epochs::run(context.clone())));
         // Runs also with read_only = "detect", to remove ACLs of an earlier configuration.

@@ -463,9 +463,9 @@ fn elsewhere(
         .map(|(key, value)| (key.partition, value))
         .filter(|(key, _)| !own.contains(&(&*key.topic, key.partition)))
         .map(|(key, value)| {
-            let topic = topics.get(&key.topic);
+            let (topic, state) = (topics.get(&key.topic), value.shown_state());
             RecordedPartition {
-                state: topic.map_or(value.state, |topic| topic.shown(value.state)),
+                state: topic.map_or(state, |topic| topic.shown(state)),
                 reason: value.error_message.as_deref().map(str::to_owned),
                 topic: key.topic,
                 partition: key.partition,

@@ -26,6 +26,7 @@
 mod actor;
 mod earlier;
 mod epochs;
+mod fill_configs;
 mod groups;
 mod handle;
 #[cfg(test)]

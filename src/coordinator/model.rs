@@ -9,6 +9,7 @@ use tokio::sync::watch;
 use crate::domain::access::acls::AclRule;
 use crate::domain::failback::history::History;
 use crate::domain::failback::recreate::OnDivergence;
+use crate::domain::fill::FillStage;
 use crate::domain::shard::Shard;
 use crate::domain::state_topic::group_records::{GroupKey, GroupRecords};
 use crate::domain::state_topic::route;
@@ -17,6 +18,7 @@ use crate::domain::state_topic::values::{
     CoordinatorValue, LastMirrorEpochsValue, MirrorPartition, MirrorValue, PartitionValue,
     StateKey, StateRecord, StateValue, StoppedTopicValue, TopicValue,
 };
+use crate::domain::topics::cleaning::{is_recorded, topic_stage};
 use crate::domain::types::TopicId;
 
 /// One state partition as it was read.
@@ -429,6 +431,30 @@ impl ReadModel {
         });
         all.map(|(key, value)| (key.clone(), value.clone()))
             .collect()
+    }
+
+    /// The topics of a mirror that need the configs of a fill stage, or must get their usual configs back. A stop does the latter itself.
+    pub(crate) fn filled_topics(
+        &self,
+        of: &Arc<str>,
+    ) -> BTreeMap<Arc<str>, (TopicValue, FillStage)> {
+        let shards = self.read();
+        let shards = || shards.iter().map(Followed::shown);
+        let mut staged: BTreeMap<&Arc<str>, Vec<&PartitionValue>> = BTreeMap::new();
+        for (key, value) in shards().flat_map(|shard| shard.partitions_of(of)) {
+            if value.fill_stage.needs_cleaner() {
+                staged.entry(&key.partition.topic).or_default().push(value);
+            }
+        }
+        let mut filled = BTreeMap::new();
+        for (topic, record) in shards().flat_map(|shard| shard.topics_of(of)) {
+            let stage = topic_stage(record.desired, staged.remove(topic).unwrap_or_default());
+            let is_stopped = record.desired == DesiredState::Stopped;
+            if stage.needs_cleaner() || !is_stopped && is_recorded(&record.restored_configs) {
+                filled.insert(Arc::clone(topic), (record.clone(), stage));
+            }
+        }
+        filled
     }
 
     /// Every partition of a mirror that has a state.

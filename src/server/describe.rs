@@ -208,8 +208,9 @@ fn recorded(
     topic: Option<&TopicValue>,
     rounds: &LastRounds,
 ) -> DescribedMirrorPartition {
-    let mut shown = topic.map_or(value.state, |topic| topic.shown(value.state));
-    let mut waits = (shown != value.state).then(|| Arc::from(LIFTING));
+    let state = value.shown_state();
+    let mut shown = topic.map_or(state, |topic| topic.shown(state));
+    let mut waits = (shown != state).then(|| Arc::from(LIFTING));
     if rounds.delays(&key.partition.topic, key.partition.partition, shown) {
         (shown, waits) = (
             PartitionState::Stopping,

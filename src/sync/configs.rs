@@ -21,6 +21,7 @@ use crate::config::NamePatterns;
 use crate::coordinator::Upstream;
 use crate::domain::error_chain::chain;
 use crate::domain::status::JobName;
+use crate::domain::topics::cleaning::is_reserved;
 use crate::domain::topics::configs::{
     Ledger, Own, differences, in_words, is_to_be_held_anew, renewed,
 };
@@ -446,7 +447,7 @@ impl Job {
         } else if let Some(restored) = renewed(&known.restored, &source, exclude) {
             due.renewed.push((Arc::clone(topic), restored));
         }
-        let copied = |key: &str| is_copied(key, &exclude);
+        let copied = |key: &str| is_copied(key, &exclude) && !is_reserved(&known.restored, key);
         let differ = differences(&source, &destination, &held, copied);
         let changes = self.ledger.due(topic, differ, self.begun.elapsed());
         if !changes.is_empty() {

@@ -7,6 +7,7 @@ pub mod configs;
 pub mod context;
 mod denials;
 pub(crate) mod epochs;
+pub(crate) mod fill_configs;
 pub mod forecast;
 pub(crate) mod group_configs;
 pub mod groups;

@@ -7,6 +7,7 @@ use super::rows::{Action, Row};
 use crate::cli::survey::Pair;
 use crate::cli::survey::topics::{MirrorTopics, Topic, TopicPlan};
 use crate::domain::state_topic::state::DesiredState;
+use crate::domain::topics::cleaning::is_reserved;
 use crate::domain::topics::configs::{Own, differences, to_be_held};
 use crate::domain::topics::desired::{
     HeldRule, SourceConfigs, Step, Values, held_configs, is_copied, next_step, restored_configs,
@@ -103,7 +104,7 @@ fn topic_rows(
             let in_force = &destination.effective;
             let held = held_configs(&source.effective, in_force);
             let missing = to_be_held(source, destination, known, config_exclude);
-            let copied = |key: &str| is_copied(key, config_exclude);
+            let copied = |key: &str| is_copied(key, config_exclude) && !is_reserved(known, key);
             let (of_source, here) = (shown(&source.own), shown(&destination.own));
             let differ = differences(&of_source, &here, &held, copied);
             rows.extend(differ.into_iter().map(|(key, value)| {

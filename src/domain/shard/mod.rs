@@ -4,6 +4,7 @@
 mod acls;
 mod draft;
 mod epochs;
+mod fill_configs;
 mod groups;
 mod mirrors;
 mod partitions;

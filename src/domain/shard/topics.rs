@@ -5,6 +5,7 @@ use std::sync::Arc;
 use super::{Draft, Refusal};
 use crate::domain::state_topic::state::DesiredState;
 use crate::domain::state_topic::values::{Raise, StateKey, StateValue, TopicValue};
+use crate::domain::topics::cleaning;
 use crate::domain::topics::desired::Wanted;
 use crate::domain::types::TopicId;
 
@@ -101,13 +102,17 @@ impl Draft<'_> {
     }
 
     /// Records a topic before the mirror works on it. Keeps the desired state, the mark of a recreation with its id, the record of our ACL and
-    /// the name of the rescue topic. Keeps the first number of partitions while the same destination topic is held.
-    pub fn remember_topic(&mut self, mirror: &Arc<str>, topic: &Arc<str>, seen: TopicValue) {
+    /// the name of the rescue topic. Keeps the first number of partitions and the configs of a bulk fill while the same destination
+    /// topic is held.
+    pub fn remember_topic(&mut self, mirror: &Arc<str>, topic: &Arc<str>, mut seen: TopicValue) {
         let old = self.topic(mirror, topic);
         let held = old.filter(|old| {
             old.destination_topic_id == seen.destination_topic_id
                 && !old.restored_configs.is_empty()
         });
+        if let Some(old) = held.filter(|_| !seen.was_with_clients()) {
+            cleaning::keep(&old.restored_configs, &mut seen.restored_configs);
+        }
         let new = TopicValue {
             first_partitions: held
                 .and_then(|old| old.first_partitions)
@@ -154,11 +159,14 @@ impl Draft<'_> {
         &mut self,
         mirror: &Arc<str>,
         topic: &Arc<str>,
-        restored_configs: Vec<Wanted>,
+        mut restored_configs: Vec<Wanted>,
     ) -> bool {
         let is_held = self.topic(mirror, topic).is_some_and(TopicValue::is_held);
         if is_held {
-            self.update_topic(mirror, topic, |new| new.restored_configs = restored_configs);
+            self.update_topic(mirror, topic, |new| {
+                cleaning::keep(&new.restored_configs, &mut restored_configs);
+                new.restored_configs = restored_configs;
+            });
         }
         is_held
     }

@@ -251,6 +251,16 @@ impl Divergence {
 }
 
 impl PartitionValue {
+    /// The state for operators. A partition whose gap has empty records is not ready for consumers.
+    pub(crate) fn shown_state(&self) -> PartitionState {
+        match (self.state, self.fill_stage) {
+            (PartitionState::Mirroring | PartitionState::EpochFencing, FillStage::Prefix) => {
+                PartitionState::LogTruncation
+            }
+            (state, _) => state,
+        }
+    }
+
     /// True if the partition waits for an operator.
     pub fn has_failed_for_good(&self) -> bool {
         self.state == PartitionState::Failed && self.retry_attempt < 0

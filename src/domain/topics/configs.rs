@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::domain::topics::cleaning::is_reserved;
 use crate::domain::topics::desired::{
     HeldRule, SourceConfigs, Values, Wanted, held_configs, missing_holds,
 };
@@ -102,7 +103,8 @@ pub fn renewed(
 /// The configs still to set to hold a topic. `known` has the recorded values that `stop` sets back; it is empty before the first hold.
 ///
 /// If an operator has set `cleanup.policy=delete` on the copy, it stays: a compacted source can have records without keys, which only such a
-/// topic accepts. This does not apply if the policy was `delete` before the source became compacted.
+/// topic accepts. This does not apply if the policy was `delete` before the source became compacted. During a bulk fill the
+/// policy follows the fill stage.
 pub fn to_be_held(
     source: &SourceConfigs,
     destination: &SourceConfigs,
@@ -120,7 +122,7 @@ pub fn to_be_held(
                 config_exclude(key) || value.as_ref() == source.own.get(key)
             })
     };
-    missing.retain(|(key, _)| !by_an_operator(key));
+    missing.retain(|(key, _)| !by_an_operator(key) && !is_reserved(known, key));
     missing
 }
 

@@ -12,6 +12,7 @@ use crate::config::NamePatterns;
 use crate::domain::error_chain::chain;
 use crate::domain::failover::source_liveness::SILENT;
 use crate::domain::failover::switch::{Ends, Event, Logs};
+use crate::domain::fill::FillStage;
 use crate::domain::state_topic::state::{DesiredState, PartitionState};
 use crate::domain::state_topic::switch::{IS_PAUSED, WAS_STOPPED};
 use crate::domain::state_topic::values::MirrorPartition;
@@ -193,6 +194,11 @@ impl Switcher {
                         .as_deref()
                         .unwrap_or("no reason is known");
                     return Err(Event::Obstacle(format!("{name} is FAILED: {reason}")));
+                }
+                _ if value.fill_stage != FillStage::None => {
+                    return Err(Event::Obstacle(format!(
+                        "{name} still has fillers that consumers would see; switch when truemirror describe shows it as MIRRORING"
+                    )));
                 }
                 PartitionState::Unknown => listed.lacking.push(name),
                 PartitionState::Mirroring if record.is_some() => listed.partitions.push(name),
