@@ -76,7 +76,7 @@ impl Admission {
             let Some(known) = known.filter(|known| *known != Mechanism::OauthBearer) else {
                 return Err(format!(
                     "the brokers log in to each other with {mechanism} (listener {name}), and truemirror can check only PLAIN and SCRAM: \
-                     set on_divergence = \"recreate\""
+                     set on_divergence = \"recreate\" in place of \"truncate\", and method = \"append\" in place of \"takeover\""
                 ));
             };
             let Some(login) = &config.sasl else {

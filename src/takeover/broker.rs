@@ -74,6 +74,17 @@ pub(super) fn is_alive(heartbeats: &Heartbeats) -> bool {
     last.is_some_and(|status| status.sent.elapsed() < LEASE)
 }
 
+/// Responses that keep us alive for an hour.
+#[cfg(test)]
+pub(super) fn alive() -> Heartbeats {
+    let status = HeartbeatStatus {
+        sent: Instant::now() + Duration::from_secs(3_600),
+        requested: BrokerState::Unfenced,
+        is_fenced: false,
+    };
+    watch::channel(Some(status)).1
+}
+
 /// A registered broker. Without it the heartbeats end, and the controllers fence the broker.
 #[derive(Debug)]
 pub(super) struct Broker {
@@ -177,10 +188,7 @@ impl Registration<'_> {
 
 fn refused(id: BrokerId, code: ErrorCode) -> TakeoverError {
     match code {
-        ErrorCode::DUPLICATE_BROKER_REGISTRATION => TakeoverError::Passing(format!(
-            "broker {id} (destination.takeover.broker_id) is registered: another truemirror process works as this broker, or has \
-             ended a moment ago"
-        )),
+        ErrorCode::DUPLICATE_BROKER_REGISTRATION => TakeoverError::busy(id),
         ErrorCode::REQUEST_TIMED_OUT => TakeoverError::Passing(format!(
             "the controllers have not registered broker {id}: {code}"
         )),
@@ -334,6 +342,8 @@ mod tests {
         ] {
             let found = matches!(refused(BrokerId(9), code), TakeoverError::Passing(_));
             assert_eq!(found, is_retriable, "{code}");
+            let is_duplicate = code == ErrorCode::DUPLICATE_BROKER_REGISTRATION;
+            assert_eq!(refused(BrokerId(9), code).is_busy(), is_duplicate, "{code}");
         }
     }
 }

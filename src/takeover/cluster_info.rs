@@ -156,7 +156,8 @@ pub(super) async fn describe(
     let configs = effective(&configs);
     let is_set = |key: &str| configs.get(key).is_some_and(|value| !value.is_empty());
     if is_set("zookeeper.connect") && !is_set("process.roles") {
-        let reason = "the destination uses ZooKeeper, and truncation needs KRaft: set on_divergence = \"recreate\"";
+        let reason = "the destination uses ZooKeeper, and a takeover needs KRaft: set on_divergence = \"recreate\" in place of \
+                      \"truncate\", and method = \"append\" in place of \"takeover\"";
         return Err(TakeoverError::Refused(reason.to_owned()));
     }
     check_describe(metadata.topics.get(ALL_TOPICS).map(|topic| topic.error))?;

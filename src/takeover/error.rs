@@ -1,6 +1,11 @@
 //! The error of a takeover.
 
 use crate::domain::error_chain::chain;
+use crate::domain::types::{BrokerId, TopicPartition};
+
+/// The end of the message that [`TakeoverError::is_busy`] recognises.
+const BUSY: &str =
+    "is registered: another truemirror process works as this broker, or has ended a moment ago";
 
 /// Why a takeover could not be done. Every partition has its real brokers again, or `heal` gives it back to them.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -17,5 +22,37 @@ impl TakeoverError {
     /// An error that is retriable, with its causes.
     pub(super) fn retriable(what: &str, error: &(dyn std::error::Error + 'static)) -> Self {
         Self::Passing(format!("{what}: {}", chain(error)))
+    }
+
+    /// Another process has the broker id.
+    pub(super) fn busy(id: BrokerId) -> Self {
+        Self::Passing(format!(
+            "broker {id} (destination.takeover.broker_id) {BUSY}"
+        ))
+    }
+
+    /// True if another process has the broker id.
+    pub(crate) fn is_busy(&self) -> bool {
+        matches!(self, Self::Passing(message) if message.ends_with(BUSY))
+    }
+
+    /// A partition keeps our id until this broker is in sync.
+    pub(super) fn incomplete(broker: BrokerId) -> Self {
+        Self::Passing(format!(
+            "broker {broker} is not in sync: until it is, truemirror stays in the list of replicas"
+        ))
+    }
+
+    pub(super) fn reassigned(partition: &TopicPartition) -> Self {
+        Self::Passing(format!(
+            "the replicas of {partition} are being reassigned: truemirror waits for the end"
+        ))
+    }
+
+    /// A log does not end where it was compared.
+    pub(super) fn moved(partition: &TopicPartition, found: i64, end: i64) -> Self {
+        Self::Passing(format!(
+            "the log of {partition} ends at offset {found} and not at {end} any more: stop the program that writes to it"
+        ))
     }
 }

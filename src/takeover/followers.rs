@@ -1,170 +1,73 @@
-//! The port that the real brokers fetch from while we lead their partitions. Must not hold records: a follower learns only where its log
-//! ends.
+//! The port that the real brokers fetch from while we lead their partitions. Must not know the content of a log.
 //!
 //! A client that comes here by mistake gets no response, so it turns to another broker.
 
-use std::collections::HashMap;
 use std::io;
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
-use tokio::sync::Notify;
 use tokio::task::JoinSet;
-use tokio::time::{Instant, sleep, sleep_until};
+use tokio::time::sleep;
 use tracing::debug;
 
 use super::admission::Admission;
-use super::broker::{Heartbeats, is_alive};
 use super::error::TakeoverError;
-use crate::domain::takeover::{CutLog, FollowerRequest, FollowerResponse};
-use crate::domain::types::{BrokerId, TopicId};
+use super::logs::Logs;
+use super::peer::decode;
+use crate::domain::types::{BrokerId, TopicId, TopicPartition};
 use crate::host::{Listener, Stream};
 use crate::security::ConnectionLimit;
-use crate::wire::api::fetch::{
-    EpochEndOffset, FetchRequest, FetchResponse, FetchableTopicResponse, PartitionData,
+use crate::wire::api::fetch::{FetchRequest, FetchResponse, FetchableTopicResponse, PartitionData};
+use crate::wire::api::list_offsets::{
+    ListOffsetsPartitionResponse, ListOffsetsTopicResponse, ListReplicaOffsetsRequest,
+    ListReplicaOffsetsResponse,
 };
 use crate::wire::error_code::ErrorCode;
+use crate::wire::schema::Request;
 
 /// Connections at the same time. Each broker has a few.
 const CONNECTIONS: usize = 256;
 
-/// The longest wait with a response (`replica.fetch.wait.max.ms`).
-const LONG_POLL: Duration = Duration::from_millis(500);
-
 /// A pause after the port could not accept a connection.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
-/// A partition by the id of its topic and by its index.
-pub(super) type Key = (TopicId, i32);
+/// The timestamps of ListOffsets for the end and for the start of a log.
+const ENDS: [i64; 2] = [-1, -2];
 
-/// The logs that followers may ask about.
-#[derive(Debug)]
-pub(super) struct Logs {
-    logs: Mutex<HashMap<Key, CutLog>>,
-    changed: Notify,
-    heartbeats: Heartbeats,
-}
-
-impl Logs {
-    /// Serves no log yet. Answers nobody unless the controllers take us for alive.
-    pub(super) fn new(heartbeats: Heartbeats) -> Self {
-        Self {
-            logs: Mutex::default(),
-            changed: Notify::new(),
-            heartbeats,
-        }
-    }
-
-    fn logs(&self) -> MutexGuard<'_, HashMap<Key, CutLog>> {
-        self.logs.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    /// Serves a log as soon as we lead the partition.
-    pub(super) fn open(&self, key: Key, log: CutLog) {
-        self.logs().insert(key, log);
-        self.changed.notify_waiters();
-    }
-
-    /// Serves the log no more.
-    pub(super) fn close(&self, key: Key) {
-        if let Some(log) = self.logs().get_mut(&key) {
-            log.close();
-        }
-        self.changed.notify_waiters();
-    }
-
-    /// True if the logs of all these brokers end where ours ends.
-    pub(super) fn is_cut_at(&self, key: Key, brokers: &[BrokerId]) -> bool {
-        let logs = self.logs();
-        logs.get(&key).is_some_and(|log| log.is_cut_at(brokers))
-    }
-
-    /// The responses for all partitions of a request.
-    async fn respond(
-        &self,
-        follower: BrokerId,
-        request: &FetchRequest,
-    ) -> Vec<(Key, FollowerResponse, i64)> {
-        let wait = u64::try_from(request.max_wait_ms).unwrap_or(0);
-        let deadline = Instant::now() + Duration::from_millis(wait).min(LONG_POLL);
-        let requested = request.topics.iter().flat_map(|topic| {
-            topic.partitions.iter().map(|partition| {
-                let requested = FollowerRequest {
-                    leader_epoch: partition.current_leader_epoch,
-                    offset: partition.fetch_offset,
-                    last_epoch: partition.last_fetched_epoch,
-                };
-                ((topic.topic_id, partition.partition), requested)
-            })
-        });
-        let requested: Vec<(Key, FollowerRequest)> = requested.collect();
-        let check = |(key, requested): (Key, FollowerRequest)| {
-            let mut logs = self.logs();
-            let log = logs.get_mut(&key).filter(|_| is_alive(&self.heartbeats));
-            log.map_or((key, FollowerResponse::NotLeader, -1), |log| {
-                (key, log.answer(follower, requested), log.end())
-            })
-        };
-        let mut results: Vec<_> = requested.iter().copied().map(check).collect();
-        loop {
-            let changed = self.changed.notified();
-            let is_change = |response| {
-                !matches!(
-                    response,
-                    FollowerResponse::NotLeader | FollowerResponse::NothingNew
-                )
+/// Answers a follower that got OFFSET_OUT_OF_RANGE. After a jump the log is empty, so its end is its start.
+fn list_offsets(request: &ListReplicaOffsetsRequest, logs: &Logs) -> ListReplicaOffsetsResponse {
+    let topics = request.topics.iter().map(|topic| {
+        let partitions = topic.partitions.iter().map(|asked| {
+            let partition = TopicPartition::of(&topic.name, asked.partition_index);
+            let start = logs.start_for(request.replica_id, &partition, asked.current_leader_epoch);
+            let mut response = ListOffsetsPartitionResponse {
+                partition_index: asked.partition_index,
+                ..ListOffsetsPartitionResponse::default()
             };
-            if results.iter().any(|(_, response, _)| is_change(*response)) {
-                return results;
-            }
-            // A refusal would keep the follower away for a second. The log may open in a moment.
-            tokio::select! {
-                () = changed => {}
-                () = sleep_until(deadline) => return results,
-            }
-            for (response, requested) in results.iter_mut().zip(&requested) {
-                if response.1 == FollowerResponse::NotLeader {
-                    *response = check(*requested);
+            match start.filter(|_| ENDS.contains(&asked.timestamp)) {
+                Some(start) => {
+                    response.offset = start;
+                    response.leader_epoch = asked.current_leader_epoch;
                 }
+                None => response.error_code = ErrorCode::NOT_LEADER_OR_FOLLOWER,
             }
+            response
+        });
+        ListOffsetsTopicResponse {
+            name: Arc::clone(&topic.name),
+            partitions: partitions.collect(),
         }
+    });
+    ListReplicaOffsetsResponse {
+        topics: topics.collect(),
+        ..ListReplicaOffsetsResponse::default()
     }
 }
 
-fn data((key, response, end): (Key, FollowerResponse, i64)) -> (TopicId, PartitionData) {
-    let (topic_id, partition_index) = key;
-    let mut data = PartitionData {
-        partition_index,
-        high_watermark: end,
-        last_stable_offset: end,
-        // Followers never lower their log start to this.
-        log_start_offset: 0,
-        records: Some(Bytes::new()),
-        ..PartitionData::default()
-    };
-    match response {
-        FollowerResponse::AtEnd | FollowerResponse::NothingNew => {}
-        FollowerResponse::Diverges { epoch, end } => {
-            data.diverging_epoch = EpochEndOffset {
-                epoch,
-                end_offset: end,
-            };
-        }
-        FollowerResponse::NotLeader => {
-            data.error_code = ErrorCode::NOT_LEADER_OR_FOLLOWER;
-            data.high_watermark = -1;
-            data.last_stable_offset = -1;
-            data.log_start_offset = -1;
-        }
-    }
-    (topic_id, data)
-}
-
-fn response(results: Vec<(Key, FollowerResponse, i64)>) -> FetchResponse {
+fn response(results: Vec<(TopicId, PartitionData)>) -> FetchResponse {
     let mut responses: Vec<FetchableTopicResponse> = Vec::new();
-    for (topic_id, data) in results.into_iter().map(data) {
+    for (topic_id, data) in results {
         match responses
             .last_mut()
             .filter(|last| last.topic_id == topic_id)
@@ -238,75 +141,218 @@ async fn accept(mut listener: Listener, admission: Arc<Admission>, logs: Arc<Log
 async fn serve(stream: Box<dyn Stream>, admission: &Admission, logs: &Logs) -> io::Result<()> {
     let mut peer = admission.admit(stream).await?;
     loop {
-        let (header, request) = peer.request::<FetchRequest>().await?;
-        let follower = request.replica_id.max(request.replica_state.replica_id);
-        if follower < BrokerId(0) {
-            return Err(io::Error::other("the request is from a consumer"));
+        let (header, rest) = peer.next_request().await?;
+        if header.api_key == ListReplicaOffsetsRequest::API_KEY {
+            let request: ListReplicaOffsetsRequest = decode(&header, rest)?;
+            check_follower(request.replica_id)?;
+            let result = list_offsets(&request, logs);
+            peer.respond::<ListReplicaOffsetsRequest>(&header, result)
+                .await?;
+        } else {
+            let request: FetchRequest = decode(&header, rest)?;
+            let follower = request.replica_id.max(request.replica_state.replica_id);
+            check_follower(follower)?;
+            let result = response(logs.respond(follower, &request).await);
+            peer.respond::<FetchRequest>(&header, result).await?;
         }
-        let result = response(logs.respond(follower, &request).await);
-        peer.respond::<FetchRequest>(&header, result).await?;
+    }
+}
+
+fn check_follower(id: BrokerId) -> io::Result<()> {
+    match id < BrokerId(0) {
+        true => Err(io::Error::other("the request is from a consumer")),
+        false => Ok(()),
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
+
     use bytes::BytesMut;
     use tokio::io::AsyncWriteExt;
     use tokio::net::TcpStream;
-    use tokio::sync::watch;
+    use tokio::sync::{Semaphore, mpsc, watch};
 
+    use super::super::broker::alive;
+    use super::super::load::{Chunk, Content, Load};
     use super::super::peer::read_frame;
     use super::*;
+    use crate::domain::takeover::{CutLog, Unserved};
     use crate::domain::types::LeaderEpoch;
     use crate::wire::api::fetch::{FetchPartition, FetchTopic, ReplicaState};
+    use crate::wire::api::list_offsets::{ListOffsetsPartition, ListOffsetsTopic};
+    use crate::wire::batch::Batches;
     use crate::wire::bounded::Reader;
     use crate::wire::frame::{RequestFrame, decode_response, response_correlation_id};
 
-    async fn ask(stream: &mut TcpStream, request: &FetchRequest) -> Option<FetchResponse> {
-        let frame = RequestFrame::encode(request, 17, "broker-1-fetcher-0").unwrap();
+    const KEY: (TopicId, i32) = (TopicId([1; 16]), 0);
+    const ONE: BrokerId = BrokerId(1);
+    const OURS: LeaderEpoch = LeaderEpoch(2);
+
+    async fn ask<R: Request>(
+        stream: &mut TcpStream,
+        request: &R,
+        version: i16,
+    ) -> Option<R::Response> {
+        let frame = RequestFrame::encode(request, version, "broker-1-fetcher-0").unwrap();
         let mut frame = frame.number(5).unwrap();
         stream.write_all_buf(&mut frame).await.unwrap();
         let response = read_frame(stream, &mut BytesMut::new()).await.unwrap()?;
         let mut reader = Reader::new(response);
         assert_eq!(response_correlation_id(&mut reader), Ok(5));
-        Some(decode_response::<FetchRequest>(17, &mut reader).unwrap())
+        Some(decode_response::<R>(version, &mut reader).unwrap())
+    }
+
+    /// A connection to a port that serves `logs`.
+    async fn connect(logs: &Arc<Logs>, tasks: &mut JoinSet<()>) -> TcpStream {
+        let listener = Listener::bind(([127, 0, 0, 1], 0).into()).await.unwrap();
+        let address = listener.local_addr().unwrap();
+        tasks.spawn(accept(listener, Arc::default(), Arc::clone(logs)));
+        TcpStream::connect(address).await.unwrap()
+    }
+
+    fn fetch_request(fetch_offset: i64) -> FetchRequest {
+        FetchRequest {
+            replica_state: ReplicaState {
+                replica_id: ONE,
+                replica_epoch: 3,
+            },
+            topics: vec![FetchTopic {
+                topic_id: KEY.0,
+                partitions: vec![FetchPartition {
+                    fetch_offset,
+                    current_leader_epoch: OURS,
+                    ..FetchPartition::default()
+                }],
+                ..FetchTopic::default()
+            }],
+            ..FetchRequest::default()
+        }
+    }
+
+    async fn fetch(stream: &mut TcpStream, offset: i64) -> PartitionData {
+        let response = ask(stream, &fetch_request(offset), 17).await.unwrap();
+        response.responses[0].partitions[0].clone()
+    }
+
+    async fn list(
+        stream: &mut TcpStream,
+        (replica_id, timestamp): (BrokerId, i64),
+        version: i16,
+    ) -> Option<(ErrorCode, i64)> {
+        let request = ListReplicaOffsetsRequest {
+            replica_id,
+            topics: vec![ListOffsetsTopic {
+                name: "t".into(),
+                partitions: vec![ListOffsetsPartition {
+                    partition_index: KEY.1,
+                    current_leader_epoch: OURS,
+                    timestamp,
+                }],
+            }],
+            ..ListReplicaOffsetsRequest::default()
+        };
+        let response = ask(stream, &request, version).await?;
+        let found = &response.topics[0].partitions[0];
+        Some((found.error_code, found.offset))
+    }
+
+    fn load(content: Content, permit: &Arc<AtomicBool>, reached: &Arc<AtomicI64>) -> Load {
+        let permit = Arc::clone(permit);
+        Load {
+            partition: TopicPartition::new("t", KEY.1),
+            topic_id: KEY.0,
+            end: 7,
+            content,
+            permit: Arc::new(move || permit.load(Ordering::Relaxed)),
+            reached: Arc::clone(reached),
+        }
     }
 
     /// A consumer, and a follower of a leader that the controllers have given up, must turn to another broker.
     #[tokio::test]
     async fn consumers_get_no_response_and_followers_none_of_a_leader() {
         let (_sent, heartbeats) = watch::channel(None);
-        let logs = Arc::new(Logs::new(heartbeats));
-        let key = (TopicId([1; 16]), 0);
-        logs.open(key, CutLog::new(7, None, LeaderEpoch(1)));
-        let listener = Listener::bind(([127, 0, 0, 1], 0).into()).await.unwrap();
-        let address = listener.local_addr().unwrap();
-        let mut tasks = JoinSet::new();
-        tasks.spawn(accept(listener, Arc::default(), logs));
-        let follower = FetchRequest {
-            replica_state: ReplicaState {
-                replica_id: BrokerId(1),
-                replica_epoch: 3,
-            },
-            topics: vec![FetchTopic {
-                topic_id: key.0,
-                partitions: vec![FetchPartition {
-                    fetch_offset: 9,
-                    current_leader_epoch: LeaderEpoch(2),
-                    ..FetchPartition::default()
-                }],
-                ..FetchTopic::default()
-            }],
-            ..FetchRequest::default()
-        };
-        let mut stream = TcpStream::connect(address).await.unwrap();
-        let response = ask(&mut stream, &follower).await.unwrap();
-        let code = response.responses[0].partitions[0].error_code;
+        let (logs, mut tasks) = (Arc::new(Logs::new(heartbeats)), JoinSet::new());
+        logs.open(KEY, CutLog::new(7, None, LeaderEpoch(1)));
+        let mut stream = connect(&logs, &mut tasks).await;
+        let code = fetch(&mut stream, 9).await.error_code;
         assert_eq!(code, ErrorCode::NOT_LEADER_OR_FOLLOWER);
         let consumer = FetchRequest {
             replica_state: ReplicaState::default(),
-            ..follower
+            ..fetch_request(9)
         };
-        assert_eq!(ask(&mut stream, &consumer).await, None);
+        assert_eq!(ask(&mut stream, &consumer, 17).await, None);
+    }
+
+    #[tokio::test]
+    async fn a_follower_learns_the_start_of_a_jump_only_after_its_fetch() {
+        const START: i64 = 300_000_000_000;
+        let (logs, mut tasks) = (Arc::new(Logs::new(alive())), JoinSet::new());
+        let (permit, reached) = (Arc::new(AtomicBool::new(true)), Arc::new(AtomicI64::new(0)));
+        let jump = load(Content::Jump { start: START }, &permit, &reached);
+        logs.load(jump, &[ONE], LeaderEpoch(1));
+        let mut stream = connect(&logs, &mut tasks).await;
+        let refused = Some((ErrorCode::NOT_LEADER_OR_FOLLOWER, -1));
+        assert_eq!(list(&mut stream, (ONE, -2), 11).await, refused);
+        let code = fetch(&mut stream, 7).await.error_code;
+        assert_eq!(code, ErrorCode::OFFSET_OUT_OF_RANGE);
+        for (timestamp, version) in [(-1, 6), (-2, 9), (-1, 10), (-2, 11)] {
+            let listed = list(&mut stream, (ONE, timestamp), version).await;
+            assert_eq!(listed, Some((ErrorCode::NONE, START)), "{version}");
+        }
+        assert_eq!(list(&mut stream, (ONE, 0), 11).await, refused);
+        assert_eq!(list(&mut stream, (BrokerId(2), -1), 11).await, refused);
+        assert_eq!(fetch(&mut stream, START).await.high_watermark, START);
+        assert_eq!(logs.outcome(KEY, false), None);
+        fetch(&mut stream, START).await;
+        assert_eq!(logs.outcome(KEY, false), Some(Ok(())));
+        assert_eq!(reached.load(Ordering::Relaxed), START);
+        assert_eq!(list(&mut stream, (BrokerId(-1), -1), 11).await, None);
+    }
+
+    #[tokio::test]
+    async fn no_jump_begins_without_the_permit() {
+        let (logs, mut tasks) = (Arc::new(Logs::new(alive())), JoinSet::new());
+        let jump = load(Content::Jump { start: 9 }, &Arc::default(), &Arc::default());
+        logs.load(jump, &[ONE], LeaderEpoch(1));
+        let mut stream = connect(&logs, &mut tasks).await;
+        let code = fetch(&mut stream, 7).await.error_code;
+        assert_eq!(code, ErrorCode::NOT_LEADER_OR_FOLLOWER);
+        assert_eq!(logs.outcome(KEY, false), Some(Err(Unserved::Withdrawn)));
+    }
+
+    #[tokio::test]
+    async fn a_follower_gets_chunks_with_our_epoch_until_the_permit_is_withdrawn() {
+        let (logs, mut tasks) = (Arc::new(Logs::new(alive())), JoinSet::new());
+        let (permit, memory) = (Arc::new(AtomicBool::new(true)), Arc::new(Semaphore::new(2)));
+        let (sender, chunks) = mpsc::channel(2);
+        for base in [100, 5_000] {
+            sender.try_send(Chunk::of(&[(base, 3)], &memory)).unwrap();
+        }
+        let records = load(Content::Records(chunks), &permit, &Arc::default());
+        let chunks = logs.load(records, &[ONE], LeaderEpoch(1)).unwrap();
+        let mut stream = connect(&logs, &mut tasks).await;
+        let follower = async {
+            let mut served = Vec::new();
+            while served.is_empty() {
+                let data = fetch(&mut stream, 7).await;
+                assert_eq!((data.error_code, data.high_watermark), (ErrorCode::NONE, 7));
+                served.extend(Batches::new(data.records.unwrap(), 1_000));
+            }
+            let header = served[0].as_ref().unwrap().header;
+            let found = (header.base_offset, header.partition_leader_epoch);
+            assert_eq!((served.len(), found), (1, (100, OURS)));
+            permit.store(false, Ordering::Relaxed);
+            for _ in 0..2 {
+                let data = fetch(&mut stream, 103).await;
+                assert_eq!((data.high_watermark, data.records.unwrap().len()), (103, 0));
+            }
+        };
+        tokio::join!(logs.feed(KEY, chunks), follower);
+        assert_eq!(logs.outcome(KEY, false), Some(Ok(())));
+        assert!(sender.is_closed());
+        assert_eq!(memory.available_permits(), 2);
     }
 }

@@ -1,124 +1,46 @@
-//! Brings a few partitions through a takeover together: reads the metadata, takes the next steps, and repeats. Must not decide the steps:
+//! Brings partitions through a takeover together: reads the metadata, takes the next steps, and repeats. Must not decide the steps:
 //! `domain::takeover` does.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 use tracing::{debug, info, warn};
 
+use super::Permission;
 use super::broker::{Broker, BrokerState};
 use super::error::TakeoverError;
-use super::followers::{Key, Logs};
 use super::following::{FollowOutcome, Followed, follow};
+use super::logs::{Key, Logs};
+use super::part::{Part, Task};
 use super::replicas::{Election, Replicas};
 use super::uploads::check_replica;
-use super::{Cut, Permission};
-use crate::domain::takeover::{Aim, CutLog, Shown, Step, Tiering, next};
-use crate::domain::types::{BrokerId, LeaderEpoch, TopicId, TopicPartition};
-use crate::kafka::cluster::{Cluster, Metadata, PartitionMetadata, Topics};
+use crate::domain::takeover::{AbortReason, Step, Tiering};
+use crate::domain::types::{BrokerId, TopicPartition};
+use crate::kafka::cluster::{Cluster, Metadata, Topics};
 use crate::wire::api::fetch::ReplicaState;
 use crate::wire::error_code::ErrorCode;
 
 /// The pause between two checks at the cluster.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
-/// A step is taken again if the cluster still does not show its effect after this time.
-const AGAIN: Duration = Duration::from_millis(500);
-
-/// The longest time in which the logs are to be cut. It usually takes half a second.
-const CUT_LIMIT: Duration = Duration::from_secs(10);
+/// The same for loads, which take seconds and have many partitions.
+const LOAD_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The longest time in which the real brokers are to get the partitions back.
 const RETURN_LIMIT: Duration = Duration::from_secs(60);
 
-/// One partition of a takeover.
-#[derive(Clone, Debug)]
-pub(super) struct Part {
-    partition: TopicPartition,
-    topic_id: TopicId,
-    cut: Option<Planned>,
-    /// The last step that changed something, and when it was taken.
-    taken: Option<(Step, Instant)>,
-}
-
-/// The log that the followers shall have, and how its leader has it now.
-#[derive(Clone, Debug)]
-struct Planned {
-    log: CutLog,
-    followed: LeaderEpoch,
-    cut: Cut,
-    /// The followers do not learn of the cut while this is not `Off`: see [`Group::open_tiered`].
-    unchecked: Tiering,
-}
-
-impl Part {
-    /// A log to cut. `last_epoch` belongs to the last record that stays, `followed` to the leader.
-    pub(super) fn new(
-        cut: &Cut,
-        last_epoch: Option<LeaderEpoch>,
-        followed: LeaderEpoch,
-        tiering: Tiering,
-    ) -> Self {
-        Self {
-            partition: cut.partition.clone(),
-            topic_id: cut.topic_id,
-            cut: Some(Planned {
-                log: CutLog::new(cut.from, last_epoch, followed),
-                followed,
-                cut: cut.clone(),
-                unchecked: tiering,
-            }),
-            taken: None,
-        }
-    }
-
-    /// A partition that only has to be given back.
-    pub(super) fn abandoned(topic: &Arc<str>, partition: i32, topic_id: TopicId) -> Self {
-        Self {
-            partition: TopicPartition::of(topic, partition),
-            topic_id,
-            cut: None,
-            taken: None,
-        }
-    }
-
-    const fn key(&self) -> Key {
-        (self.topic_id, self.partition.partition)
-    }
-
-    /// The partition as the cluster shows it; `None` if its topic is gone.
-    fn shown<'m>(&self, metadata: &'m Metadata) -> Option<&'m PartitionMetadata> {
-        let topic = metadata.topics.get(&self.partition.topic);
-        let topic = topic.filter(|topic| topic.topic_id == self.topic_id)?;
-        topic.partitions.get(&self.partition.partition)
-    }
-
-    /// True if the request that gives the partition back was sent.
-    const fn is_returned(&self) -> bool {
-        matches!(self.taken, Some((Step::Return(_), _)))
-    }
-
-    /// True if the step is due: it is new, or had no effect for a while.
-    fn is_due(&mut self, step: &Step) -> bool {
-        let is_known = self
-            .taken
-            .as_ref()
-            .is_some_and(|(taken, at)| taken == step && at.elapsed() < AGAIN);
-        if !is_known {
-            self.taken = Some((step.clone(), Instant::now()));
-        }
-        !is_known
-    }
-}
+/// The outcome of each partition.
+pub(super) type Outcomes = Vec<(TopicPartition, Result<(), TakeoverError>)>;
 
 /// Our registration, the logs that followers see, and the permission to cut them.
 #[derive(Clone, Copy)]
 pub(super) struct Lead<'a> {
     pub(super) broker: &'a Broker,
     pub(super) logs: &'a Logs,
-    pub(super) permission: Permission<'a>,
+    /// `None` for loads: each has its own permit.
+    pub(super) permission: Option<Permission<'a>>,
     /// Gets the metadata of all topics, from the first check after the request that gives the partitions back.
     pub(super) all_topics: Option<&'a OnceLock<Arc<Metadata>>>,
 }
@@ -135,58 +57,86 @@ pub(super) struct Group<'a> {
 }
 
 impl Group<'_> {
-    /// Cuts the logs and gives the partitions back. Returns early only if the brokers do not take them back.
-    pub(super) async fn run(mut self) -> Result<(), TakeoverError> {
+    /// Like [`Group::run_each`], with the first error.
+    pub(super) async fn run(self) -> Result<(), TakeoverError> {
+        let outcomes = self.run_each().await;
+        outcomes.into_iter().try_for_each(|(_, outcome)| outcome)
+    }
+
+    /// Changes the logs, and gives each partition back when its task has ended. Returns early only if the brokers do not take them back.
+    /// All logs are closed afterwards.
+    pub(super) async fn run_each(mut self) -> Outcomes {
         let begun = Instant::now();
         if let Some(Lead { logs, .. }) = self.lead {
             for part in &self.parts {
-                if let Some(planned) = &part.cut
+                if let Task::Cut(planned) = &part.task
                     && planned.unchecked == Tiering::Off
                 {
                     logs.open(part.key(), planned.log.clone());
                 }
             }
         }
-        let mut outcome = match self.lead {
-            Some(_) => None,
-            None => Some(Ok(())),
+        let pause = match self.parts.iter().any(Part::is_load) {
+            true => LOAD_POLL_INTERVAL,
+            false => POLL_INTERVAL,
         };
         loop {
-            if outcome.is_none() && begun.elapsed() > CUT_LIMIT {
-                outcome = Some(Err(TakeoverError::Passing(format!(
-                    "the brokers have not cut their logs within {CUT_LIMIT:?}"
-                ))));
-            }
-            if begun.elapsed() > RETURN_LIMIT {
-                return Err(TakeoverError::Passing(
-                    "the brokers do not take the partitions back".to_owned(),
-                ));
-            }
-            let taken = self.reconcile(outcome.is_some()).await;
-            match taken {
-                Ok(Progress::Returned) => break,
-                Ok(Progress::Incomplete(broker)) => {
-                    return Err(TakeoverError::Passing(format!(
-                        "broker {broker} is not in sync: until it is, truemirror stays in the list of replicas"
-                    )));
-                }
-                Ok(Progress::Cut) => outcome = Some(Ok(())),
-                Ok(Progress::Continue) => {}
-                Err(error) if outcome.is_none() => {
+            match self.reconcile(begun).await {
+                Ok(true) => break,
+                Ok(false) => {}
+                Err(error) if self.works() => {
                     warn!(%error, "takeover given up: truemirror gives the partitions back");
-                    outcome = Some(Err(error));
+                    self.give_up(&error);
                 }
                 Err(error) => debug!(%error, "the partitions cannot be given back yet"),
             }
-            sleep(POLL_INTERVAL).await;
+            if begun.elapsed() > RETURN_LIMIT {
+                let message = "the brokers do not take the partitions back";
+                let error = TakeoverError::Passing(message.to_owned());
+                self.give_up(&error);
+                let parts = self.parts.into_iter();
+                return parts
+                    .map(|part| (part.partition, Err(error.clone())))
+                    .collect();
+            }
+            sleep(pause).await;
         }
+        let parts = self.parts.into_iter();
+        let outcomes: Outcomes = parts
+            .map(|part| (part.partition, part.outcome.unwrap_or(Ok(()))))
+            .collect();
         if self.lead.is_some() {
-            info!(
-                partitions = self.parts.len(), took = ?begun.elapsed(), cut = ?outcome.as_ref().map(Result::is_ok),
-                "partitions given back"
-            );
+            let failed = outcomes.iter().filter(|(_, outcome)| outcome.is_err());
+            let failed = failed.count();
+            info!(partitions = outcomes.len(), failed, took = ?begun.elapsed(), "partitions given back");
         }
-        outcome.unwrap_or(Ok(()))
+        outcomes
+    }
+
+    /// True while a task goes on.
+    fn works(&self) -> bool {
+        self.parts.iter().any(|part| part.outcome.is_none())
+    }
+
+    /// Ends all tasks.
+    fn give_up(&mut self, error: &TakeoverError) {
+        let logs = self.lead.map(|lead| lead.logs);
+        for part in &mut self.parts {
+            part.end(Err(error.clone()), logs);
+        }
+    }
+
+    /// Ends one load, and lets the others go on. Returns the error of any other task.
+    fn fail(&mut self, key: Key, error: TakeoverError) -> Result<(), TakeoverError> {
+        let logs = self.lead.map(|lead| lead.logs);
+        match self.parts.iter_mut().find(|part| part.key() == key) {
+            Some(part) if part.is_load() => {
+                debug!(%error, "one partition leaves the turn");
+                part.end(Err(error), logs);
+                Ok(())
+            }
+            Some(_) | None => Err(error),
+        }
     }
 
     async fn metadata(&self) -> Result<Arc<Metadata>, TakeoverError> {
@@ -198,38 +148,67 @@ impl Group<'_> {
             let metadata = self.replicas.metadata(Topics::All).await?;
             return Ok(Arc::clone(all_topics.get_or_init(|| metadata)));
         }
-        let names = self
+        let names: BTreeSet<Arc<str>> = self
             .parts
             .iter()
-            .map(|part| Arc::clone(&part.partition.topic));
-        self.replicas.metadata(Topics::Named(names.collect())).await
+            .map(|part| Arc::clone(&part.partition.topic))
+            .collect();
+        let topics = Topics::Named(names.into_iter().collect());
+        self.replicas.metadata(topics).await
     }
 
-    async fn reconcile(&mut self, returns: bool) -> Result<Progress, TakeoverError> {
+    /// Takes the next steps. Returns true if the real brokers have all partitions.
+    async fn reconcile(&mut self, begun: Instant) -> Result<bool, TakeoverError> {
         let metadata = self.metadata().await?;
-        if let Some(Lead { broker, .. }) = self.lead
-            && !returns
-        {
-            broker.check_alive()?;
+        self.end_finished(&metadata, begun.elapsed())?;
+        let is_fenced = self.lead.is_none_or(|lead| lead.broker.is_fenced());
+        let steps: Vec<Step> = self
+            .parts
+            .iter()
+            .map(|part| part.step(self.us, is_fenced, &metadata))
+            .collect();
+        if self.settle(&steps) {
+            return Ok(true);
         }
-        let aim = if returns { Aim::Return } else { Aim::Cut };
-        let steps = self.steps(&metadata, aim);
-        let is_settled = |step: &Step| matches!(step, Step::Done | Step::Incomplete(_));
-        if returns && steps.iter().all(is_settled) {
-            let incomplete = steps.iter().find_map(|step| match step {
-                Step::Incomplete(broker) => Some(*broker),
-                _ => None,
-            });
-            return Ok(incomplete.map_or(Progress::Returned, Progress::Incomplete));
-        }
-        if self.is_cut(&metadata) && !returns {
-            return Ok(Progress::Cut);
-        }
-        if !returns {
-            self.open_tiered(&metadata).await?;
-        }
+        self.open_tiered(&metadata).await?;
         self.take(steps, &metadata).await?;
-        Ok(Progress::Continue)
+        Ok(false)
+    }
+
+    /// Gives each task that has ended its outcome.
+    fn end_finished(
+        &mut self,
+        metadata: &Metadata,
+        elapsed: Duration,
+    ) -> Result<(), TakeoverError> {
+        let Some(Lead { broker, logs, .. }) = self.lead.filter(|_| self.works()) else {
+            return Ok(());
+        };
+        broker.check_alive()?;
+        let mut failed = Vec::new();
+        for part in self.parts.iter_mut().filter(|part| part.outcome.is_none()) {
+            match part.finished(self.us, logs, metadata, elapsed) {
+                Some(Ok(())) => part.end(Ok(()), Some(logs)),
+                Some(Err(error)) => failed.push((part.key(), error)),
+                None => {}
+            }
+        }
+        let mut failed = failed.into_iter();
+        failed.try_for_each(|(key, error)| self.fail(key, error))
+    }
+
+    /// True if no partition needs another step. A partition that keeps us in its list of replicas then gets that as its outcome.
+    fn settle(&mut self, steps: &[Step]) -> bool {
+        let is_settled = |(part, step): (&Part, &Step)| part.is_settled(step);
+        if !self.parts.iter().zip(steps).all(is_settled) {
+            return false;
+        }
+        for (part, step) in self.parts.iter_mut().zip(steps) {
+            if let Step::Incomplete(broker) = step {
+                part.outcome = Some(Err(TakeoverError::incomplete(*broker)));
+            }
+        }
+        true
     }
 
     /// Lets the followers cut logs with tiered storage. Only a leader uploads, so a check after our election cannot become outdated.
@@ -239,7 +218,8 @@ impl Group<'_> {
         };
         'parts: for part in &mut self.parts {
             let (key, shown) = (part.key(), part.shown(metadata));
-            let (Some(planned), Some(shown)) = (&mut part.cut, shown) else {
+            let (Task::Cut(planned), Some(shown), None) = (&mut part.task, shown, &part.outcome)
+            else {
                 continue;
             };
             // Metadata names no leader if we do not have the listener of the clients.
@@ -267,72 +247,48 @@ impl Group<'_> {
         Ok(())
     }
 
-    fn steps(&self, metadata: &Metadata, aim: Aim) -> Vec<Step> {
-        let is_fenced = self.lead.is_none_or(|lead| lead.broker.is_fenced());
-        let step = |part: &Part| {
-            // A deleted topic needs nothing more.
-            part.shown(metadata).map_or(Step::Done, |shown| {
-                let shown = Shown {
-                    replicas: &shown.replicas,
-                    isr: &shown.isr,
-                };
-                next(self.us, is_fenced, shown, aim)
-            })
-        };
-        self.parts.iter().map(step).collect()
-    }
-
-    /// True if all followers have cut all logs.
-    fn is_cut(&self, metadata: &Metadata) -> bool {
-        let Some(Lead { logs, .. }) = self.lead else {
-            return false;
-        };
-        self.parts.iter().all(|part| {
-            part.shown(metadata).is_some_and(|shown| {
-                let mut real = shown.replicas.clone();
-                real.retain(|id| *id != self.us);
-                !real.is_empty() && logs.is_cut_at(part.key(), &real)
-            })
-        })
+    /// Ends the tasks that cannot go on. A broker that is not in sync ends all: only our fencing gives its partitions back.
+    fn check_steps(&mut self, steps: &[Step]) -> Result<(), TakeoverError> {
+        let (works, mut removed) = (self.works(), Vec::new());
+        for (part, step) in self.parts.iter().zip(steps) {
+            let error =
+                |reason: String| TakeoverError::Passing(format!("{}: {reason}", part.partition));
+            match step {
+                Step::GiveUp(reason @ AbortReason::Removed) => {
+                    removed.push((part.key(), error(reason.to_string())));
+                }
+                Step::GiveUp(reason) => return Err(error(reason.to_string())),
+                Step::Fence if works => return Err(error("a broker is not in sync".to_owned())),
+                _ => {}
+            }
+        }
+        let mut removed = removed.into_iter();
+        removed.try_for_each(|(key, error)| self.fail(key, error))
     }
 
     async fn take(&mut self, steps: Vec<Step>, metadata: &Metadata) -> Result<(), TakeoverError> {
+        self.check_steps(&steps)?;
         let mut assigned = Vec::new();
         let (mut preferred, mut unclean) = (Vec::new(), Vec::new());
-        let (mut fence, mut unfence) = (false, false);
+        let fence = steps.contains(&Step::Fence);
+        // An unfenced broker joins no further partition.
+        let unfence = steps.contains(&Step::Unfence)
+            && !steps.iter().any(|step| matches!(step, Step::Assign(_)));
         let mut follows = BTreeMap::<BrokerId, Vec<Followed>>::new();
         for (part, step) in self.parts.iter_mut().zip(steps) {
             let tp = part.partition.clone();
-            // A consumer that we still answered would stay with us.
-            if matches!(step, Step::Return(_) | Step::Cancel(_) | Step::Fence)
-                && let Some(Lead { logs, .. }) = self.lead
-            {
-                logs.close(part.key());
-            }
             match &step {
-                Step::GiveUp(reason) => {
-                    return Err(TakeoverError::Passing(format!(
-                        "{}: {reason}",
-                        part.partition
-                    )));
-                }
-                Step::Done | Step::Incomplete(_) => {}
-                Step::Fence => fence = true,
-                Step::Unfence => unfence = true,
+                Step::Done | Step::Incomplete(_) | Step::GiveUp(_) => {}
+                Step::Fence | Step::Unfence => {}
                 Step::Follow => {
-                    if let (Some(planned), Some(shown)) = (&part.cut, part.shown(metadata))
+                    if let (Some(followed), Some(shown)) = (part.followed(), part.shown(metadata))
                         && let Some(leader) = shown.leader
                     {
-                        follows.entry(leader).or_default().push(Followed {
-                            topic_id: part.topic_id,
-                            partition: part.partition.partition,
-                            leader_epoch: planned.followed,
-                            end: planned.cut.end,
-                        });
+                        follows.entry(leader).or_default().push(followed);
                     }
                 }
                 _ if !part.is_due(&step) => {}
-                Step::Lead => preferred.push(tp),
+                Step::Lead => preferred.push((part.key(), tp)),
                 Step::Revive => unclean.push(tp),
                 Step::Assign(replicas) | Step::Return(replicas) => {
                     assigned.push((tp, Some(replicas.clone())))
@@ -341,7 +297,7 @@ impl Group<'_> {
             }
         }
         if !assigned.is_empty() {
-            return self.assign(assigned).await;
+            self.assign(assigned).await?;
         }
         if let Some(Lead { broker, .. }) = self.lead
             && (fence || unfence)
@@ -353,53 +309,62 @@ impl Group<'_> {
             return broker.change(state).await;
         }
         if !unclean.is_empty() {
-            return self.replicas.elect(Election::Unclean, &unclean).await;
+            self.replicas.elect(Election::Unclean, &unclean).await?;
         }
         self.follow(follows).await?;
-        if let Some(lead) = self.lead
-            && !preferred.is_empty()
-        {
-            // The followers cut their logs right after the election.
-            (lead.permission)().await?;
-            self.replicas.elect(Election::Preferred, &preferred).await?;
+        self.elect(preferred).await
+    }
+
+    /// Makes us the leader. The followers change their logs right after the election.
+    async fn elect(&self, mut parts: Vec<(Key, TopicPartition)>) -> Result<(), TakeoverError> {
+        let Some(lead) = self.lead.filter(|_| !parts.is_empty()) else {
+            return Ok(());
+        };
+        match lead.permission {
+            Some(permission) => permission().await?,
+            // A load without its permit has an outcome.
+            None => parts.retain(|(key, _)| lead.logs.outcome(*key, false).is_none()),
         }
-        Ok(())
+        let parts: Vec<TopicPartition> = parts.into_iter().map(|(_, tp)| tp).collect();
+        if parts.is_empty() {
+            return Ok(());
+        }
+        self.replicas.elect(Election::Preferred, &parts).await
+    }
+
+    fn part(&self, tp: &TopicPartition) -> Option<&Part> {
+        self.parts.iter().find(|part| part.partition == *tp)
     }
 
     /// Changes replicas. If there was nothing to cancel, the partition has us as a whole replica, and we are removed.
     async fn assign(
-        &self,
+        &mut self,
         changes: Vec<(TopicPartition, Option<Vec<BrokerId>>)>,
     ) -> Result<(), TakeoverError> {
-        let refusals = self.replicas.assign(changes).await?;
-        let (nothing_pending, refused): (Vec<_>, Vec<_>) = refusals
-            .into_iter()
-            .partition(|(_, refusal)| refusal.code == ErrorCode::NO_REASSIGNMENT_IN_PROGRESS);
-        if let Some((tp, refusal)) = refused.into_iter().next() {
-            return Err(TakeoverError::Passing(format!(
-                "the destination refuses to change the replicas of {tp}: {refusal}"
-            )));
-        }
-        if nothing_pending.is_empty() {
-            return Ok(());
-        }
-        let removed = nothing_pending.into_iter().filter_map(|(tp, _)| {
-            let part = self.parts.iter().find(|part| part.partition == tp)?;
-            match &part.taken {
-                Some((Step::Cancel(real), _)) => Some((tp, Some(real.clone()))),
-                _ => None,
+        let (mut removed, mut refusals) = (Vec::new(), Vec::new());
+        for (tp, refusal) in self.replicas.assign(changes).await? {
+            match self.part(&tp).and_then(Part::cancelled) {
+                Some(real) if refusal.code == ErrorCode::NO_REASSIGNMENT_IN_PROGRESS => {
+                    removed.push((tp, Some(real)));
+                }
+                Some(_) | None => refusals.push((tp, refusal)),
             }
-        });
-        match self.replicas.assign(removed.collect()).await?.first() {
-            None => Ok(()),
-            Some((tp, refusal)) => Err(TakeoverError::Passing(format!(
-                "the destination refuses to change the replicas of {tp}: {refusal}"
-            ))),
         }
+        if !removed.is_empty() {
+            refusals.extend(self.replicas.assign(removed).await?);
+        }
+        for (tp, refusal) in refusals {
+            if let Some(key) = self.part(&tp).map(Part::key) {
+                let message =
+                    format!("the destination refuses to change the replicas of {tp}: {refusal}");
+                self.fail(key, TakeoverError::Passing(message))?;
+            }
+        }
+        Ok(())
     }
 
     async fn follow(
-        &self,
+        &mut self,
         follows: BTreeMap<BrokerId, Vec<Followed>>,
     ) -> Result<(), TakeoverError> {
         let Some(Lead { broker, .. }) = self.lead else {
@@ -409,14 +374,18 @@ impl Group<'_> {
             replica_id: broker.id,
             replica_epoch: broker.epoch,
         };
-        let requested = follows.iter().map(async |(leader, logs)| {
-            follow(self.cluster, *leader, us.clone(), logs, self.timeout).await
-        });
-        for (outcome, logs) in futures::future::join_all(requested)
-            .await
-            .into_iter()
-            .zip(follows.values())
-        {
+        let mut requested = Vec::new();
+        for (leader, logs) in &follows {
+            requested.push(follow(
+                self.cluster,
+                *leader,
+                us.clone(),
+                logs,
+                self.timeout,
+            ));
+        }
+        let responses = futures::future::join_all(requested).await;
+        for (outcome, logs) in responses.into_iter().zip(follows.values()) {
             for (outcome, log) in outcome?.into_iter().zip(logs) {
                 match outcome {
                     FollowOutcome::Nothing => {}
@@ -424,26 +393,15 @@ impl Group<'_> {
                         debug!(partition = log.partition, %code, "the leader does not take us for a follower yet");
                     }
                     FollowOutcome::Moved => {
-                        return Err(TakeoverError::Passing(format!(
+                        let error = TakeoverError::Passing(format!(
                             "somebody writes to partition {} behind offset {}: stop the program that writes there",
                             log.partition, log.end
-                        )));
+                        ));
+                        self.fail((log.topic_id, log.partition), error)?;
                     }
                 }
             }
         }
         Ok(())
     }
-}
-
-/// The progress that the metadata shows.
-enum Progress {
-    /// The steps are not done yet.
-    Continue,
-    /// All followers have cut all logs.
-    Cut,
-    /// The real brokers have all partitions.
-    Returned,
-    /// The same, but truemirror stays in a list of replicas until this broker is in sync.
-    Incomplete(BrokerId),
 }

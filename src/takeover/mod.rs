@@ -1,5 +1,6 @@
-//! Removes the end of logs at the destination. No client call does that, so truemirror registers as a broker for a moment, leads the
-//! partitions, and gives them back. Must not decide which records to remove.
+//! Changes logs at the destination as only their leader can: removes their end, starts them at a later offset, or adds batches with holes.
+//! No client call does that, so truemirror registers as a broker for a moment, leads the partitions, and gives them back. Must not decide
+//! which records to remove or to add.
 //!
 //! [`domain::takeover`](crate::domain::takeover) decides each step from what the cluster shows. So a process that was killed leaves nothing
 //! behind that [`Takeover::heal`] cannot give back, and nothing has to be remembered.
@@ -12,8 +13,12 @@ mod error;
 mod followers;
 mod following;
 mod group;
+mod load;
+mod logs;
+mod part;
 mod peer;
 mod replicas;
+mod serve;
 mod strays;
 mod uploads;
 
@@ -21,7 +26,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use futures::future::{BoxFuture, ready};
+use futures::future::{BoxFuture, join, join_all, ready};
 use tokio::sync::{Mutex, watch};
 use tokio::time::{Instant, sleep};
 use tokio_util::task::TaskTracker;
@@ -32,20 +37,23 @@ use self::broker::{Broker, BrokerState, Registration};
 use self::cluster_info::ClusterInfo;
 use self::controllers::Controllers;
 pub use self::error::TakeoverError;
-use self::followers::{Logs, Port};
-use self::group::{Group, Lead, Part};
+use self::followers::Port;
+use self::group::{Group, Lead, Outcomes};
+pub(crate) use self::load::{Chunk, Content, Load, TURN_PARTITIONS};
+use self::logs::Logs;
+use self::part::Part;
 pub(crate) use self::replicas::{Election, Replicas};
-use self::strays::Strays;
+use self::strays::{Leftovers, Strays};
 use crate::config;
 use crate::domain::takeover::Tiering;
-use crate::domain::types::{BrokerId, TopicId, TopicPartition};
+use crate::domain::types::{BrokerId, LeaderEpoch, TopicId, TopicPartition};
 use crate::kafka::cluster::{Cluster, Lane, Topics};
 use crate::kafka::dial::Secured;
 use crate::kafka::offsets::{OffsetKind, list_offset};
 use crate::wire::api::broker_lifecycle::{BrokerHeartbeatRequest, BrokerHeartbeatResponse};
 use crate::wire::error_code::ErrorCode;
 
-/// Partitions that are led at the same time. The first one is led alone.
+/// Partitions that are cut at the same time. The first one is led alone.
 const TOGETHER: usize = 8;
 
 /// How long UnregisterBroker is retried. A broker waits 30 s for a frozen controller before it forwards a request to the next.
@@ -71,6 +79,36 @@ pub struct Cut {
 pub(crate) type Permission<'a> =
     &'a (dyn Fn() -> BoxFuture<'static, Result<(), TakeoverError>> + Sync);
 
+/// A load whose log was checked.
+struct Fit {
+    load: Load,
+    /// The real brokers.
+    replicas: Vec<BrokerId>,
+    /// The epoch of their leader.
+    followed: LeaderEpoch,
+}
+
+/// The purpose of one registration.
+enum Work<'a> {
+    Cuts {
+        cuts: &'a [Cut],
+        tierings: &'a BTreeMap<Arc<str>, Tiering>,
+        permission: Permission<'a>,
+    },
+    Loads(Vec<Fit>),
+    Nothing,
+}
+
+impl Work<'_> {
+    fn partitions(&self) -> Vec<TopicPartition> {
+        match self {
+            Self::Cuts { cuts, .. } => cuts.iter().map(|cut| cut.partition.clone()).collect(),
+            Self::Loads(all) => all.iter().map(|fit| fit.load.partition.clone()).collect(),
+            Self::Nothing => Vec::new(),
+        }
+    }
+}
+
 /// Takes over partitions of one cluster.
 #[derive(Clone, Debug)]
 pub struct Takeover {
@@ -79,7 +117,7 @@ pub struct Takeover {
     secured: Secured,
     client_id: Arc<str>,
     timeout: Duration,
-    /// Topics take turns, because there is one broker id. Each step of a turn has a deadline.
+    /// Topics and mirrors take turns, because there is one broker id. Each step of a turn has a deadline.
     turn: Arc<Mutex<()>>,
 }
 
@@ -110,7 +148,16 @@ impl Takeover {
         }
     }
 
-    fn id(&self) -> BrokerId {
+    /// The same takeovers, which wait for those of `other`, and let them wait.
+    pub(crate) fn sharing_turn(self, other: &Self) -> Self {
+        Self {
+            turn: Arc::clone(&other.turn),
+            ..self
+        }
+    }
+
+    /// The id with which truemirror registers.
+    pub(crate) const fn broker_id(&self) -> BrokerId {
         BrokerId(self.config.broker_id)
     }
 
@@ -124,7 +171,7 @@ impl Takeover {
 
     fn strays(&self) -> Strays<'_> {
         Strays {
-            us: self.id(),
+            us: self.broker_id(),
             address: &self.config.advertised,
             replicas: self.replicas(),
         }
@@ -148,8 +195,7 @@ impl Takeover {
     /// The first error, with its remedy.
     pub async fn check(&self) -> Result<(), TakeoverError> {
         let _turn = self.turn.lock().await;
-        let cluster_info = cluster_info::describe(&self.cluster, self.timeout).await?;
-        self.check_controllers(&cluster_info).await?;
+        let cluster_info = self.cluster_info().await?;
         Admission::new(&self.config, &cluster_info.listener).await?;
         // Empty requests need the same rights.
         self.replicas().pending(&[]).await?;
@@ -157,11 +203,13 @@ impl Takeover {
         self.strays().check_id().await
     }
 
-    async fn check_controllers(&self, cluster_info: &ClusterInfo) -> Result<(), TakeoverError> {
+    /// Reads the settings of the brokers, and checks that the controllers would take us.
+    async fn cluster_info(&self) -> Result<ClusterInfo, TakeoverError> {
+        let cluster_info = cluster_info::describe(&self.cluster, self.timeout).await?;
         let mut controllers = self.controllers();
         // No broker has this epoch, so the response says only whether we may send heartbeats.
         let request = BrokerHeartbeatRequest {
-            broker_id: self.id(),
+            broker_id: self.broker_id(),
             broker_epoch: -1,
             want_fence: true,
             ..BrokerHeartbeatRequest::default()
@@ -180,7 +228,7 @@ impl Takeover {
                 listener.name
             )));
         }
-        Ok(())
+        Ok(cluster_info)
     }
 
     /// Gives all partitions of these topics back to their real brokers, if a process has left one behind.
@@ -192,18 +240,22 @@ impl Takeover {
             .replicas()
             .metadata(Topics::Named(topics.to_vec()))
             .await?;
-        let us = self.id();
+        let us = self.broker_id();
         let left = metadata.topics.iter().flat_map(|(name, topic)| {
             let partitions = topic.partitions.iter();
             let left = partitions.filter(|(_, partition)| partition.replicas.contains(&us));
             left.map(|(index, _)| Part::abandoned(name, *index, topic.topic_id))
         });
         let parts: Vec<Part> = left.collect();
+        self.give_back(parts).await
+    }
+
+    async fn give_back(&self, parts: Vec<Part>) -> Result<(), TakeoverError> {
         if parts.is_empty() {
             return Ok(());
         }
         warn!(
-            broker = us.0,
+            broker = self.broker_id().0,
             partitions = parts.len(),
             "an earlier process has left partitions behind: truemirror gives them back to their brokers"
         );
@@ -212,7 +264,7 @@ impl Takeover {
 
     fn group<'a>(&'a self, parts: Vec<Part>, lead: Option<Lead<'a>>) -> Group<'a> {
         Group {
-            us: self.id(),
+            us: self.broker_id(),
             cluster: &self.cluster,
             replicas: self.replicas(),
             timeout: self.timeout,
@@ -235,13 +287,17 @@ impl Takeover {
         &self,
         cuts: &[Cut],
     ) -> Result<BTreeMap<Arc<str>, Tiering>, TakeoverError> {
+        let mut names: Vec<Arc<str>> = cuts
+            .iter()
+            .map(|cut| Arc::clone(&cut.partition.topic))
+            .collect();
+        names.sort();
+        names.dedup();
+        let tierings = uploads::tierings(&self.cluster, &names, self.timeout).await?;
         let mut topics = BTreeMap::new();
         for cut in cuts {
             let (partition, topic) = (&cut.partition, &cut.partition.topic);
-            let tiering = match topics.get(topic) {
-                Some(known) => *known,
-                None => uploads::tiering(&self.cluster, topic, self.timeout).await?,
-            };
+            let tiering = tierings.of(topic)?;
             topics.insert(Arc::clone(topic), tiering);
             let Some(leader) = self.cluster.leader(partition) else {
                 return Err(TakeoverError::Passing(format!("{partition} has no leader")));
@@ -258,77 +314,116 @@ impl Takeover {
         permission: Permission<'_>,
     ) -> Result<(), TakeoverError> {
         let _turn = self.turn.lock().await;
-        let cluster_info = cluster_info::describe(&self.cluster, self.timeout).await?;
-        self.check_controllers(&cluster_info).await?;
+        let cluster_info = self.cluster_info().await?;
         self.strays().check_id().await?;
         let partitions: Vec<_> = cuts.iter().map(|cut| cut.partition.clone()).collect();
         if let Some(pending) = self.replicas().pending(&partitions).await? {
-            return Err(TakeoverError::Passing(format!(
-                "the replicas of {pending} are being reassigned: truemirror waits for the end"
-            )));
+            return Err(TakeoverError::reassigned(&pending));
         }
         let tierings = self.check_uploads(cuts).await?;
+        let work = Work::Cuts {
+            cuts,
+            tierings: &tierings,
+            permission,
+        };
+        Box::pin(self.as_broker(&cluster_info, Leftovers::default(), work)).await?;
+        Ok(())
+    }
+
+    /// Registers, gives the leftovers back, does the work, moves the stray partitions, and unregisters. The controllers admit one
+    /// registration of our id, so no other process does any of this meanwhile. Returns the outcomes of loads.
+    async fn as_broker(
+        &self,
+        cluster_info: &ClusterInfo,
+        leftovers: Leftovers,
+        work: Work<'_>,
+    ) -> Result<Outcomes, TakeoverError> {
         let (statuses, heartbeats) = watch::channel(None);
         let logs = Arc::new(Logs::new(heartbeats));
         let admission = Arc::new(Admission::new(&self.config, &cluster_info.listener).await?);
         let _port = Port::open(self.config.bind, Arc::clone(&admission), Arc::clone(&logs)).await?;
         let registration = Registration {
-            id: self.id(),
+            id: self.broker_id(),
             address: self.config.advertised.clone(),
             bind: self.config.bind,
-            cluster_info: &cluster_info,
+            cluster_info,
         };
         let broker = registration.register(self.controllers(), statuses).await?;
         info!(
-            broker = self.id().0,
+            broker = self.broker_id().0,
             cordons = broker.cordons,
             "registered as a broker"
         );
-        let (first, rest) = cuts.split_at(cuts.len().min(1));
+        let mut partitions = work.partitions();
+        partitions.extend(leftovers.named);
         let all_topics = OnceLock::new();
-        let groups: Vec<&[Cut]> = first.chunks(1).chain(rest.chunks(TOGETHER)).collect();
-        let mut outcome = Ok(());
-        for (number, together) in (1..).zip(&groups) {
-            let is_last = number == groups.len();
-            let lead = Lead {
-                broker: &broker,
-                logs: &logs,
+        let lead = Lead {
+            broker: &broker,
+            logs: &logs,
+            permission: None,
+            all_topics: Some(&all_topics),
+        };
+        let given_back = Box::pin(self.give_back(leftovers.abandoned)).await;
+        let outcomes = match work {
+            Work::Cuts {
+                cuts,
+                tierings,
                 permission,
-                all_topics: is_last.then_some(&all_topics),
-            };
-            outcome = self.cut_together(together, &tierings, lead).await;
-            if outcome.is_ok() && !is_last {
-                outcome = broker.change(BrokerState::Assignable).await;
+            } => {
+                let cut = Box::pin(self.cut_all(cuts, tierings, permission, lead)).await;
+                cut.map(|()| Vec::new())
             }
-            if outcome.is_err() {
-                break;
+            Work::Loads(all) => {
+                if let Err(error) = given_back {
+                    warn!(%error, "partitions of an earlier process are not given back yet");
+                }
+                Ok(Box::pin(self.lead_loads(all, lead)).await)
             }
-        }
-        let outcome = outcome.and(broker.change(BrokerState::Fenced).await);
+            Work::Nothing => given_back.map(|()| Vec::new()),
+        };
+        let fenced = broker.change(BrokerState::Fenced).await;
         // That list is from the time of our last cordon, so it has all partitions that the controller has placed on us.
         let is_clean = broker.cordons
             && all_topics.get().is_some_and(|metadata| {
-                let held = strays::held(self.id(), metadata);
+                let held = strays::held(self.broker_id(), metadata);
                 held.iter()
                     .all(|(partition, _)| partitions.contains(partition))
             });
         if !is_clean && let Err(error) = Box::pin(self.strays().evict(&broker, &partitions)).await {
             warn!(
-                broker = self.id().0, %error,
+                broker = self.broker_id().0, %error,
                 "new partitions may have a replica on truemirror: look for this broker id with kafka-topics.sh --describe"
             );
         }
         if let Err(error) = self.unregister(&broker).await {
-            warn!(broker = self.id().0, %error, "truemirror stays registered as a fenced broker");
+            warn!(broker = self.broker_id().0, %error, "truemirror stays registered as a fenced broker");
         }
-        outcome.map_err(|error| admission.last_error().unwrap_or(error))
+        let cause = |error| admission.last_error().unwrap_or(error);
+        let outcomes = outcomes.and_then(|outcomes| fenced.map(|()| outcomes));
+        let outcomes = outcomes.map_err(cause)?.into_iter();
+        Ok(outcomes
+            .map(|(partition, outcome)| (partition, outcome.map_err(cause)))
+            .collect())
+    }
+
+    async fn lead_loads(&self, all: Vec<Fit>, lead: Lead<'_>) -> Outcomes {
+        let (mut parts, mut feeds) = (Vec::new(), Vec::new());
+        for fit in all {
+            let part = Part::load(&fit.load, fit.followed);
+            if let Some(chunks) = lead.logs.load(fit.load, &fit.replicas, fit.followed) {
+                feeds.push(lead.logs.feed(part.key(), chunks));
+            }
+            parts.push(part);
+        }
+        let group = self.group(parts, Some(lead));
+        join(group.run_each(), join_all(feeds)).await.0
     }
 
     /// Removes our registration, also across a change of the active controller. No later step would, and it can get new replicas.
     async fn unregister(&self, broker: &Broker) -> Result<(), TakeoverError> {
         let begun = Instant::now();
         while broker.is_registered() {
-            match self.replicas().unregister(self.id()).await {
+            match self.replicas().unregister(self.broker_id()).await {
                 Err(TakeoverError::Passing(_)) if begun.elapsed() < UNREGISTER_LIMIT => {
                     sleep(UNREGISTER_PAUSE).await;
                 }
@@ -338,19 +433,35 @@ impl Takeover {
         Ok(())
     }
 
-    async fn cut_together(
+    async fn cut_all(
         &self,
         cuts: &[Cut],
         tierings: &BTreeMap<Arc<str>, Tiering>,
+        permission: Permission<'_>,
         lead: Lead<'_>,
     ) -> Result<(), TakeoverError> {
-        let mut parts = Vec::with_capacity(cuts.len());
-        for cut in cuts {
-            let tiering = tierings.get(&cut.partition.topic).copied();
-            parts.push(self.part(cut, tiering.unwrap_or(Tiering::Off)).await?);
+        let (first, rest) = cuts.split_at(cuts.len().min(1));
+        let groups: Vec<&[Cut]> = first.chunks(1).chain(rest.chunks(TOGETHER)).collect();
+        for (number, together) in (1..).zip(&groups) {
+            let is_last = number == groups.len();
+            let mut parts = Vec::with_capacity(together.len());
+            for cut in *together {
+                let tiering = tierings.get(&cut.partition.topic).copied();
+                parts.push(self.part(cut, tiering.unwrap_or(Tiering::Off)).await?);
+            }
+            permission().await?;
+            let lead = Lead {
+                broker: lead.broker,
+                logs: lead.logs,
+                permission: Some(permission),
+                all_topics: lead.all_topics.filter(|_| is_last),
+            };
+            self.group(parts, Some(lead)).run().await?;
+            if !is_last {
+                lead.broker.change(BrokerState::Assignable).await?;
+            }
         }
-        (lead.permission)().await?;
-        self.group(parts, Some(lead)).run().await
+        Ok(())
     }
 
     /// Checks the log once more. Nobody may have written to it since it was compared.
@@ -376,9 +487,7 @@ impl Takeover {
         let found = offset(OffsetKind::LogEnd).await?;
         let replicated = offset(OffsetKind::HighWatermark).await?;
         if found != *end || replicated != *end {
-            return Err(TakeoverError::Passing(format!(
-                "the log of {partition} ends at offset {found} and not at {end} any more: stop the program that writes to it"
-            )));
+            return Err(TakeoverError::moved(partition, found, *end));
         }
         let last_epoch = match *from > start {
             true => {
@@ -387,7 +496,7 @@ impl Takeover {
             }
             false => None,
         };
-        Ok(Part::new(cut, last_epoch, followed, tiering))
+        Ok(Part::cut(cut, last_epoch, followed, tiering))
     }
 }
 

@@ -35,16 +35,18 @@ impl Peer {
         }
     }
 
-    /// The next request. A request of another API is an error.
-    pub(super) async fn request<R: Request>(&mut self) -> io::Result<(RequestHeader, R)> {
+    /// The header of the next request, and the rest of it.
+    pub(super) async fn next_request(&mut self) -> io::Result<(RequestHeader, Reader)> {
         let frame = timeout(TIMEOUT, read_frame(&mut self.stream, &mut self.buffer)).await??;
         let mut reader = Reader::new(frame.ok_or(io::ErrorKind::UnexpectedEof)?);
         let header = RequestHeader::decode(&mut reader).map_err(io::Error::other)?;
-        if header.api_key != R::API_KEY {
-            let message = format!("API {} came instead of {}", header.api_key, R::NAME);
-            return Err(io::Error::other(message));
-        }
-        let request = header.decode_body(&mut reader).map_err(io::Error::other)?;
+        Ok((header, reader))
+    }
+
+    /// The next request. A request of another API is an error.
+    pub(super) async fn request<R: Request>(&mut self) -> io::Result<(RequestHeader, R)> {
+        let (header, reader) = self.next_request().await?;
+        let request = decode(&header, reader)?;
         Ok((header, request))
     }
 
@@ -60,6 +62,15 @@ impl Peer {
         // TLS keeps bytes back until the flush.
         timeout(TIMEOUT, self.stream.flush()).await?
     }
+}
+
+/// Reads the rest of a request. A request of another API is an error.
+pub(super) fn decode<R: Request>(header: &RequestHeader, mut reader: Reader) -> io::Result<R> {
+    if header.api_key != R::API_KEY {
+        let message = format!("API {} came instead of {}", header.api_key, R::NAME);
+        return Err(io::Error::other(message));
+    }
+    header.decode_body(&mut reader).map_err(io::Error::other)
 }
 
 /// The next frame without its length; `None` if the peer has left.

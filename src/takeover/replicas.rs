@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use kafka_protocol::messages::DescribeClusterRequest;
+use kafka_protocol::messages::describe_cluster_response::DescribeClusterBroker;
 
 use super::error::TakeoverError;
 use crate::domain::address::Address;
@@ -27,6 +28,21 @@ pub(crate) enum Election {
     Preferred,
     /// Any live replica, if none is in sync.
     Unclean,
+}
+
+/// Who has registered the broker id of truemirror.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Holder {
+    /// Nobody, or a truemirror process without the listener of the clients.
+    Unlisted,
+    /// A process with the address of this one.
+    Ours,
+    /// A real broker, or a truemirror process with another address.
+    Other,
+}
+
+fn is_at(broker: &DescribeClusterBroker, address: &Address) -> bool {
+    broker.host.as_str() == &*address.host && broker.port == i32::from(address.port)
 }
 
 /// The administrative calls of one cluster.
@@ -184,17 +200,37 @@ impl Replicas<'_> {
         Ok(found)
     }
 
+    /// The registered brokers, also fenced brokers. The list has only brokers with the listener of our connection.
+    async fn brokers(&self) -> Result<Vec<DescribeClusterBroker>, TakeoverError> {
+        let request = DescribeClusterRequest::default().with_include_fenced_brokers(true);
+        let response = self.call(&request).await?;
+        self.check::<DescribeClusterRequest>(ErrorCode(response.error_code), None)?;
+        Ok(response.brokers)
+    }
+
+    /// Who has registered the id `us`. This process has the address `ours`.
+    pub(super) async fn holder(
+        &self,
+        us: BrokerId,
+        ours: &Address,
+    ) -> Result<Holder, TakeoverError> {
+        let brokers = self.brokers().await?;
+        Ok(
+            match brokers.iter().find(|broker| broker.broker_id.0 == us.0) {
+                None => Holder::Unlisted,
+                Some(broker) if is_at(broker, ours) => Holder::Ours,
+                Some(_) => Holder::Other,
+            },
+        )
+    }
+
     /// The registered brokers, also fenced brokers, without truemirror at the address `ours`.
     pub(super) async fn real_brokers(
         &self,
         ours: &Address,
     ) -> Result<Vec<RealBroker>, TakeoverError> {
-        let request = DescribeClusterRequest::default().with_include_fenced_brokers(true);
-        let response = self.call(&request).await?;
-        self.check::<DescribeClusterRequest>(ErrorCode(response.error_code), None)?;
-        let real = response.brokers.into_iter().filter(|broker| {
-            broker.host.as_str() != &*ours.host || broker.port != i32::from(ours.port)
-        });
+        let brokers = self.brokers().await?;
+        let real = brokers.into_iter().filter(|broker| !is_at(broker, ours));
         let real = real.map(|broker| RealBroker {
             id: BrokerId(broker.broker_id.0),
             rack: broker.rack.as_deref().map(Arc::from),

@@ -1,5 +1,5 @@
-//! Finds the partitions that the controller has placed on truemirror, and moves them to real brokers. Must not choose the brokers:
-//! `domain::takeover` does.
+//! Finds the partitions that name the broker id of truemirror, and moves those that the controller has placed there to real brokers. Must
+//! not choose the brokers: `domain::takeover` does.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -9,9 +9,10 @@ use tracing::warn;
 
 use super::broker::Broker;
 use super::error::TakeoverError;
-use super::replicas::{Election, Replicas};
+use super::part::Part;
+use super::replicas::{Election, Holder, Replicas};
 use crate::domain::address::Address;
-use crate::domain::takeover::{is_stray, without_us};
+use crate::domain::takeover::{Aim, Shown, Step, is_added, is_stray, next, without_us};
 use crate::domain::types::{BrokerId, TopicPartition};
 use crate::kafka::cluster::{Metadata, Topics};
 
@@ -42,6 +43,26 @@ struct Move {
     replicas: Vec<BrokerId>,
     /// truemirror was the only replica. So the partition has never had a record, and an unclean election loses none.
     is_empty: bool,
+}
+
+/// The remains of earlier registrations.
+#[derive(Debug, Default)]
+pub(super) struct Leftovers {
+    /// The partitions that can go back to their real brokers now.
+    pub(super) abandoned: Vec<Part>,
+    /// All partitions that name the id but are no strays. They must get no other broker in its place.
+    pub(super) named: Vec<TopicPartition>,
+    /// A broker that must be in sync before one of them can go back.
+    pub(super) incomplete: Option<BrokerId>,
+    /// True if a registration would remove a replica or an old registration.
+    pub(super) is_due: bool,
+}
+
+fn id_in_use(us: BrokerId, topic: &str) -> TakeoverError {
+    TakeoverError::Passing(format!(
+        "topic {topic} has a replica on broker {us} (destination.takeover.broker_id): another truemirror process works on it, or the id \
+         belongs to a broker; then choose an id that no broker has. Otherwise move the replica with kafka-reassign-partitions.sh"
+    ))
 }
 
 /// The replicas on the broker id of truemirror.
@@ -75,12 +96,60 @@ impl Strays<'_> {
         }
         match blocking {
             None => Ok(()),
-            Some(TopicPartition { topic, .. }) => Err(TakeoverError::Passing(format!(
-                "topic {topic} has a replica on broker {us} (destination.takeover.broker_id): another truemirror process works on it, or \
-                 the id belongs to a broker; then choose an id that no broker has. Otherwise move the replica with \
-                 kafka-reassign-partitions.sh"
-            ))),
+            Some(TopicPartition { topic, .. }) => Err(id_in_use(us, &topic)),
         }
+    }
+
+    /// Finds the remains of earlier registrations. Refuses the id of a real broker, also of a dead one, whose registration the controllers
+    /// would hand to us. A living process is not told from a dead one: only a registration does that.
+    pub(super) async fn leftovers(&self, cordons: bool) -> Result<Leftovers, TakeoverError> {
+        let us = self.us;
+        let holder = self.replicas.holder(us, self.address).await?;
+        let metadata = self.replicas.metadata(Topics::All).await?;
+        let (mut leftovers, mut strays) = (Leftovers::default(), Vec::new());
+        for (name, topic) in &metadata.topics {
+            let others = topic.partitions.values().map(|other| &other.replicas);
+            let others = others.filter(|replicas| !replicas.contains(&us));
+            let fewest = others.map(Vec::len).min();
+            for (index, found) in &topic.partitions {
+                let replicas = found.replicas.as_slice();
+                if !replicas.contains(&us) {
+                    continue;
+                }
+                let is_added = is_added(us, replicas, fewest);
+                if !is_added && holder == Holder::Other {
+                    return Err(id_in_use(us, name));
+                }
+                let partition = TopicPartition::of(name, *index);
+                if !is_added && is_stray(us, replicas, !cordons) {
+                    strays.push(partition);
+                    continue;
+                }
+                if replicas.len() == 1 {
+                    return Err(id_in_use(us, name));
+                }
+                let isr = found.isr.as_slice();
+                if let Step::Incomplete(broker) =
+                    next(us, true, Shown { replicas, isr }, Aim::Return)
+                {
+                    leftovers.incomplete = Some(broker);
+                } else {
+                    let part = Part::abandoned(name, *index, topic.topic_id);
+                    leftovers.abandoned.push(part);
+                }
+                leftovers.named.push(partition);
+            }
+        }
+        // A hand-back that waits for a broker shows us last, like a stray partition. It ends by itself.
+        let moving = match strays.is_empty() {
+            true => Vec::new(),
+            false => self.replicas.all_pending(&strays).await?,
+        };
+        leftovers.is_due = holder != Holder::Unlisted
+            || !leftovers.abandoned.is_empty()
+            || strays.len() > moving.len();
+        leftovers.named.extend(moving);
+        Ok(leftovers)
     }
 
     /// Moves all stray partitions to real brokers, and waits until they are there. Leaves the partitions of the takeover, `own`, alone.

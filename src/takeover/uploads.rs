@@ -1,5 +1,6 @@
 //! Asks brokers how much of a log is in tiered storage. Must not decide whether it can be cut: `domain::takeover` does.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -22,22 +23,43 @@ const LATEST_TIERED: i64 = -5;
 /// With this replica id, followers answer from their own logs.
 const ANY_REPLICA: BrokerId = BrokerId(-2);
 
-/// How a topic uses tiered storage.
-pub(super) async fn tiering(
+/// How some topics use tiered storage.
+#[derive(Debug, Default)]
+pub(super) struct Tierings(BTreeMap<Arc<str>, Result<Tiering, TakeoverError>>);
+
+fn unknown(topic: &str) -> String {
+    format!("the destination does not say whether {topic} has tiered storage")
+}
+
+impl Tierings {
+    pub(super) fn of(&self, topic: &str) -> Result<Tiering, TakeoverError> {
+        let found = self.0.get(topic).cloned();
+        found.unwrap_or_else(|| Err(TakeoverError::Passing(unknown(topic))))
+    }
+}
+
+/// Reads the configs of these topics.
+pub(super) async fn tierings(
     cluster: &Cluster,
-    topic: &Arc<str>,
+    topics: &[Arc<str>],
     timeout: Duration,
-) -> Result<Tiering, TakeoverError> {
-    let what = format!("the destination does not say whether {topic} has tiered storage");
+) -> Result<Tierings, TakeoverError> {
+    let Some(first) = topics.first() else {
+        return Ok(Tierings::default());
+    };
+    let what = unknown(first);
     let connection = cluster.any(Lane::Control).await;
     let connection = connection.map_err(|error| TakeoverError::retriable(&what, &error))?;
-    let found = describe_configs(&connection, std::slice::from_ref(topic), timeout).await;
-    let mut found = found.map_err(|error| TakeoverError::retriable(&what, &error))?;
-    match found.pop() {
-        Some((_, Ok(configs))) => Ok(Tiering::of(&effective(&configs))),
-        Some((_, Err(refusal))) => Err(TakeoverError::retriable(&what, &refusal)),
-        None => Err(TakeoverError::Passing(what)),
-    }
+    let found = describe_configs(&connection, topics, timeout).await;
+    let found = found.map_err(|error| TakeoverError::retriable(&what, &error))?;
+    let found = found.into_iter().map(|(topic, configs)| {
+        let tiering = match configs {
+            Ok(configs) => Ok(Tiering::of(&effective(&configs))),
+            Err(refusal) => Err(TakeoverError::retriable(&unknown(&topic), &refusal)),
+        };
+        (topic, tiering)
+    });
+    Ok(Tierings(found.collect()))
 }
 
 /// Checks that one replica has the end of the log only in local segments. The broker answers only under this leader epoch.

@@ -37,6 +37,12 @@ pub(crate) fn is_stray(us: BrokerId, replicas: &[BrokerId], was_open: bool) -> b
     replicas.contains(&us) && (was_open || replicas.first() != Some(&us))
 }
 
+/// True if a takeover can have added truemirror to these replicas: it is first, and one more than the topic needs. `fewest` is the smallest
+/// number of replicas among the topic's partitions without truemirror. A real broker also has partitions that do not look like this.
+pub(crate) fn is_added(us: BrokerId, replicas: &[BrokerId], fewest: Option<usize>) -> bool {
+    replicas.first() == Some(&us) && replicas.len() > fewest.unwrap_or(1)
+}
+
 /// The replicas of a stray partition with a real broker in place of truemirror, if one is free. An unfenced broker is best, then one in a
 /// rack with few replicas. `turn` spreads partitions over equal brokers.
 pub(crate) fn without_us(
@@ -103,6 +109,20 @@ mod tests {
         ] {
             let all: Vec<_> = racks.chars().map(rack).collect();
             assert_eq!(largest_rack(&all), rack(wanted), "{racks}");
+        }
+    }
+
+    #[test]
+    fn a_takeover_leaves_truemirror_as_an_additional_first_replica() {
+        for (replicas, fewest, wanted) in [
+            (ids(&[9, 1, 2, 3]), Some(3), true),
+            (ids(&[9, 1]), None, true),
+            // The partitions of a real broker.
+            (ids(&[9, 1, 2]), Some(3), false),
+            (ids(&[1, 9, 2, 3]), Some(3), false),
+            (ids(&[9]), None, false),
+        ] {
+            assert_eq!(is_added(US, &replicas, fewest), wanted, "{replicas:?}");
         }
     }
 

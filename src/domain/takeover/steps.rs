@@ -16,9 +16,9 @@ pub struct Shown<'a> {
 /// The goal of the takeover for a partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Aim {
-    /// Remove the end of its log.
+    /// Lead it, to cut its log or to make it longer.
     Cut,
-    /// Give it back: its log is cut, something went wrong, or an earlier process left it behind.
+    /// Give it back: its log is changed, something went wrong, or an earlier process left it behind.
     Return,
 }
 
@@ -32,7 +32,7 @@ pub enum Step {
     Unfence,
     /// Fetch at the end of the log until the leader takes truemirror for in sync.
     Follow,
-    /// Let the preferred leader be elected, and wait until all followers have cut their logs.
+    /// Let the preferred leader be elected, and wait until all followers have changed their logs.
     Lead,
     /// Serve the partition no more, then make these brokers the replicas.
     Return(Vec<BrokerId>),
@@ -40,7 +40,7 @@ pub enum Step {
     Cancel(Vec<BrokerId>),
     /// A real broker is not in sync. truemirror must be fenced, so that another real broker leads.
     Fence,
-    /// Elect a real broker, although none is in sync. Each has all records that truemirror could have.
+    /// Elect a real broker, although none is in sync. Each has all records that were acknowledged.
     Revive,
     /// The partition belongs to its real brokers.
     Done,
@@ -51,7 +51,7 @@ pub enum Step {
     GiveUp(AbortReason),
 }
 
-/// Why a takeover stops before the log is cut.
+/// Why a takeover stops before the log is changed.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum AbortReason {
     /// A replica is missing.

@@ -83,3 +83,25 @@ wire_struct! {
         topics: Vec<ListOffsetsTopicResponse> [0..],
     }
 }
+
+wire_api! {
+    "ListOffsets" key 2, versions 6..=11, flexible from 6:
+    ListReplicaOffsetsRequest => ListReplicaOffsetsResponse throttled
+}
+
+wire_struct! {
+    /// The request as a follower sends it to its leader, in the version that `metadata.version` sets.
+    pub struct ListReplicaOffsetsRequest {
+        replica_id: BrokerId [0..] = BrokerId(-1),
+        isolation_level: i8 [2..],
+        topics: Vec<ListOffsetsTopic> [0..],
+        timeout_ms: i32 [10..],
+    }
+}
+
+wire_struct! {
+    pub struct ListReplicaOffsetsResponse {
+        throttle_time_ms: i32 [2..],
+        topics: Vec<ListOffsetsTopicResponse> [0..],
+    }
+}

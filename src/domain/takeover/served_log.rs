@@ -1,0 +1,451 @@
+//! The log of a partition that truemirror leads to make it longer: by a jump to a later start, or by chunks of batches with holes. Must not
+//! look into a chunk.
+//!
+//! A follower takes every missing offset for a hole, and empties its log for every later start. So the log gives nothing until all
+//! followers have fetched at the compared end (the gate), and later only to a follower at an offset to which the log has brought it. All
+//! followers get the same chunks, so each replica is a prefix of the longest one at any moment.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::ops::Range;
+
+use thiserror::Error;
+
+use super::cut_log::FollowerRequest;
+use crate::domain::types::{BrokerId, LeaderEpoch};
+
+/// The most chunks in a log: one that the followers append, and the next one.
+const CHUNKS: usize = 2;
+
+/// Why the followers do not get all of a log.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
+pub(crate) enum Unserved {
+    #[error(
+        "the log of broker {broker} ends at the unexpected offset {offset}: stop the program that writes to it"
+    )]
+    Elsewhere { broker: BrokerId, offset: i64 },
+    #[error("another election came in between")]
+    Reelected,
+    #[error(
+        "the brokers have not fetched from truemirror in time: check that they reach the address of [destination.takeover]"
+    )]
+    Late,
+    #[error("this process may not write to it any more")]
+    Withdrawn,
+    #[error("the batches from the source do not continue its log")]
+    Damaged,
+}
+
+/// The response to a follower. All but the first two carry the high watermark.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Served<C> {
+    NotLeader,
+    /// The follower must ask for the start of the log, and empty its own log.
+    OutOfRange,
+    Chunk(C),
+    /// The follower does not know this high watermark yet.
+    HighWatermark,
+    /// The follower is answered when its request has waited long enough.
+    NothingNew,
+}
+
+/// Whether a log takes a chunk.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Demand {
+    /// It takes a chunk whose batches have this leader epoch.
+    Now(LeaderEpoch),
+    Later,
+    Never,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Follower {
+    has_fetched: bool,
+    /// The end of its log.
+    at: i64,
+    /// The end of its log after our last response.
+    sent_to: i64,
+    /// The high watermark of our last response.
+    told: Option<i64>,
+    /// The high watermark of the response before its last request.
+    knows: Option<i64>,
+}
+
+/// Takes a follower from the end of the previous stride to `end`.
+#[derive(Clone, Debug)]
+struct Stride<C> {
+    end: i64,
+    /// `None` for a jump.
+    chunk: Option<C>,
+}
+
+/// The log of one partition that truemirror is to lead, or leads. `C` is a chunk.
+#[derive(Clone, Debug)]
+pub(crate) struct ServedLog<C> {
+    /// The epoch of the leader before us.
+    followed: LeaderEpoch,
+    /// The epoch in which we lead. A follower names it first.
+    leads_in: Option<LeaderEpoch>,
+    followers: BTreeMap<BrokerId, Follower>,
+    /// The end of the shortest replica.
+    high_watermark: i64,
+    /// The strides that end behind the high watermark.
+    strides: VecDeque<Stride<C>>,
+    /// True while more chunks can come.
+    is_fed: bool,
+    failure: Option<Unserved>,
+}
+
+impl<C: Clone> ServedLog<C> {
+    /// A log for chunks behind `end`, where the logs of all `replicas` end. `followed` is the current epoch of their leader.
+    pub(crate) fn new(end: i64, replicas: &[BrokerId], followed: LeaderEpoch) -> Self {
+        let follower = Follower {
+            has_fetched: false,
+            at: end,
+            sent_to: end,
+            told: None,
+            knows: None,
+        };
+        Self {
+            followed,
+            leads_in: None,
+            followers: replicas.iter().map(|id| (*id, follower)).collect(),
+            high_watermark: end,
+            strides: VecDeque::new(),
+            is_fed: true,
+            failure: None,
+        }
+    }
+
+    /// Makes a new log empty, with its start at `start`.
+    pub(crate) fn jump(&mut self, start: i64) {
+        self.add(self.high_watermark..start, None);
+        self.end_feed();
+    }
+
+    /// Adds a chunk. Its first batch begins at the start of `offsets`, and its last batch ends at their end.
+    pub(crate) fn push(&mut self, offsets: Range<i64>, chunk: C) {
+        self.add(offsets, Some(chunk));
+    }
+
+    fn add(&mut self, offsets: Range<i64>, chunk: Option<C>) {
+        if !self.is_fed {
+            return;
+        }
+        let last = self.strides.back();
+        if offsets.is_empty() || offsets.start < last.map_or(self.high_watermark, |last| last.end) {
+            self.fail(Unserved::Damaged);
+            return;
+        }
+        let end = offsets.end;
+        self.strides.push_back(Stride { end, chunk });
+    }
+
+    pub(crate) fn demand(&self) -> Demand {
+        match self.leads_in {
+            _ if !self.is_fed => Demand::Never,
+            Some(epoch) if self.is_open() && self.strides.len() < CHUNKS => Demand::Now(epoch),
+            _ => Demand::Later,
+        }
+    }
+
+    /// No more chunks come. The followers still get all that the log has.
+    pub(crate) const fn end_feed(&mut self) {
+        self.is_fed = false;
+    }
+
+    /// Begins no further jump or chunk. All followers still get the strides that one of them has got, so that their logs are equal. Fails
+    /// for this `reason` if the gate is shut, or if the jump has not begun.
+    pub(crate) fn finish(&mut self, reason: Unserved) {
+        let sent = self.followers.values().map(|follower| follower.sent_to);
+        let sent = sent.max().unwrap_or(self.high_watermark);
+        let is_unsent_jump = |stride: &Stride<C>| stride.chunk.is_none() && stride.end > sent;
+        if !self.is_open() || self.strides.iter().any(is_unsent_jump) {
+            self.fail(reason);
+        }
+        self.strides.retain(|stride| stride.end <= sent);
+        self.end_feed();
+    }
+
+    /// Ends the lead: from now on no follower gets a response of a leader.
+    pub(crate) fn fail(&mut self, reason: Unserved) {
+        self.failure.get_or_insert(reason);
+        self.strides.clear();
+        self.end_feed();
+    }
+
+    pub(crate) const fn high_watermark(&self) -> i64 {
+        self.high_watermark
+    }
+
+    /// `Ok` when all followers have all of the log, and know that it is replicated. `None` while the log is served.
+    pub(crate) fn outcome(&self) -> Option<Result<(), Unserved>> {
+        let knows = |follower: &Follower| follower.knows == Some(self.high_watermark);
+        let is_done = !self.is_fed && self.strides.is_empty() && self.followers.values().all(knows);
+        self.failure.map(Err).or_else(|| is_done.then_some(Ok(())))
+    }
+
+    fn is_open(&self) -> bool {
+        self.followers.values().all(|follower| follower.has_fetched)
+    }
+
+    /// The follower, if we lead in this epoch.
+    fn follower(&self, broker: BrokerId, epoch: LeaderEpoch) -> Option<Follower> {
+        let leads = self.failure.is_none() && self.leads_in == Some(epoch);
+        self.followers.get(&broker).copied().filter(|_| leads)
+    }
+
+    /// Takes note of a request, once. Frees the chunks that all followers have.
+    pub(crate) fn fetched(&mut self, broker: BrokerId, requested: FollowerRequest) {
+        let (epoch, offset) = (requested.leader_epoch, requested.offset);
+        if self.failure.is_some() || epoch <= self.followed {
+            return;
+        }
+        let ours = *self.leads_in.get_or_insert(epoch);
+        if epoch > ours {
+            self.fail(Unserved::Reelected);
+        }
+        if epoch != ours {
+            return;
+        }
+        let follower = self.followers.get_mut(&broker);
+        let Some(follower) = follower.filter(|known| offset == known.at || offset == known.sent_to)
+        else {
+            self.fail(Unserved::Elsewhere { broker, offset });
+            return;
+        };
+        follower.has_fetched = true;
+        follower.at = offset;
+        follower.knows = follower.told;
+        let ends = self.followers.values().map(|follower| follower.at);
+        let lowest = ends.min().unwrap_or(offset);
+        self.high_watermark = lowest;
+        self.strides.retain(|stride| stride.end > lowest);
+    }
+
+    /// Answers a request that [`ServedLog::fetched`] has seen. Can be called again while the result is `NothingNew`. Gives a chunk only if
+    /// the response `has_room`.
+    pub(crate) fn answer(
+        &mut self,
+        broker: BrokerId,
+        requested: FollowerRequest,
+        has_room: bool,
+    ) -> Served<C> {
+        let follower = self.follower(broker, requested.leader_epoch);
+        let Some(mut follower) =
+            follower.filter(|known| known.has_fetched && known.at == requested.offset)
+        else {
+            return Served::NotLeader;
+        };
+        let next = self.strides.iter().find(|stride| stride.end > follower.at);
+        let response = match next.filter(|_| self.is_open()) {
+            Some(Stride { end, chunk: None }) => {
+                follower.sent_to = *end;
+                Served::OutOfRange
+            }
+            Some(Stride {
+                end,
+                chunk: Some(chunk),
+            }) if has_room => {
+                follower.sent_to = *end;
+                Served::Chunk(chunk.clone())
+            }
+            _ if follower.told == Some(self.high_watermark) => Served::NothingNew,
+            _ => Served::HighWatermark,
+        };
+        if !matches!(response, Served::OutOfRange) {
+            follower.told = Some(self.high_watermark);
+        }
+        self.followers.insert(broker, follower);
+        response
+    }
+
+    /// The start and the end of the log, for a follower that got `OutOfRange`. Any other follower could lose records by a response.
+    pub(crate) fn start_for(&self, broker: BrokerId, epoch: LeaderEpoch) -> Option<i64> {
+        let follower = self.follower(broker, epoch)?;
+        let jump = self.strides.front().filter(|first| first.chunk.is_none())?;
+        (follower.sent_to == jump.end).then_some(jump.end)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Served::{Chunk, HighWatermark, NotLeader, NothingNew, OutOfRange};
+    use super::*;
+
+    const ONE: BrokerId = BrokerId(1);
+    const TWO: BrokerId = BrokerId(2);
+    const OURS: LeaderEpoch = LeaderEpoch(6);
+
+    type Log = ServedLog<char>;
+
+    fn request(leader_epoch: LeaderEpoch, offset: i64) -> FollowerRequest {
+        FollowerRequest {
+            leader_epoch,
+            offset,
+            last_epoch: LeaderEpoch(3),
+        }
+    }
+
+    fn log() -> Log {
+        Log::new(70, &[ONE, TWO], LeaderEpoch(5))
+    }
+
+    fn fetch(log: &mut Log, broker: BrokerId, offset: i64) -> Served<char> {
+        log.fetched(broker, request(OURS, offset));
+        log.answer(broker, request(OURS, offset), true)
+    }
+
+    fn assert_responses(log: &mut Log, table: &[(BrokerId, i64, Served<char>)]) {
+        for (row, (broker, offset, response)) in table.iter().enumerate() {
+            assert_eq!(log.outcome(), None, "row {row}");
+            assert_eq!(fetch(log, *broker, *offset), *response, "row {row}");
+        }
+    }
+
+    /// Both followers have fetched, and the log has two chunks.
+    fn fed() -> Log {
+        let mut log = log();
+        assert_responses(
+            &mut log,
+            &[(ONE, 70, HighWatermark), (TWO, 70, HighWatermark)],
+        );
+        log.push(100..110, 'a');
+        log.push(500..501, 'b');
+        log
+    }
+
+    #[test]
+    fn a_jump_begins_when_every_follower_is_at_the_compared_end() {
+        let mut log = log();
+        log.jump(9_000);
+        assert_responses(&mut log, &[(ONE, 70, HighWatermark), (ONE, 70, NothingNew)]);
+        assert_eq!(log.start_for(ONE, OURS), None);
+        assert_eq!(fetch(&mut log, TWO, 70), OutOfRange);
+        assert_eq!(log.start_for(TWO, OURS), Some(9_000));
+        assert_eq!(log.start_for(TWO, LeaderEpoch(7)), None);
+        assert_eq!(log.start_for(ONE, OURS), None);
+        // The request of the first follower has waited.
+        assert_eq!(log.answer(ONE, request(OURS, 70), false), OutOfRange);
+        assert_responses(
+            &mut log,
+            &[
+                (TWO, 9_000, HighWatermark),
+                (ONE, 70, OutOfRange),
+                (ONE, 9_000, HighWatermark),
+                (TWO, 9_000, HighWatermark),
+                (ONE, 9_000, NothingNew),
+                (TWO, 9_000, NothingNew),
+            ],
+        );
+        assert_eq!((log.outcome(), log.high_watermark()), (Some(Ok(())), 9_000));
+    }
+
+    #[test]
+    fn all_followers_get_the_same_chunks_and_the_lowest_end_as_high_watermark() {
+        assert_eq!(log().demand(), Demand::Later);
+        let mut log = fed();
+        assert_eq!(log.answer(ONE, request(OURS, 70), false), NothingNew);
+        assert_responses(
+            &mut log,
+            &[
+                (ONE, 70, Chunk('a')),
+                // The response was lost.
+                (ONE, 70, Chunk('a')),
+                (ONE, 110, Chunk('b')),
+                (ONE, 501, NothingNew),
+                (TWO, 70, Chunk('a')),
+            ],
+        );
+        assert_eq!((log.demand(), log.high_watermark()), (Demand::Later, 70));
+        assert_eq!(fetch(&mut log, TWO, 110), Chunk('b'));
+        assert_eq!(log.demand(), Demand::Now(OURS));
+        assert_eq!(log.start_for(TWO, OURS), None);
+        log.end_feed();
+        assert_responses(
+            &mut log,
+            &[
+                (TWO, 501, HighWatermark),
+                (TWO, 501, NothingNew),
+                (ONE, 501, HighWatermark),
+                (ONE, 501, NothingNew),
+            ],
+        );
+        assert_eq!((log.outcome(), log.demand()), (Some(Ok(())), Demand::Never));
+    }
+
+    #[test]
+    fn an_unexpected_request_gets_no_chunk() {
+        let elsewhere = |broker, offset| Some(Err(Unserved::Elsewhere { broker, offset }));
+        for (broker, epoch, offset, outcome) in [
+            // The request is meant for an earlier leader.
+            (ONE, 5, 70, None),
+            (ONE, 7, 70, Some(Err(Unserved::Reelected))),
+            (ONE, 6, 60, elsewhere(ONE, 60)),
+            (ONE, 6, 71, elsewhere(ONE, 71)),
+            // A chunk ends here, but this follower has not got it from us.
+            (ONE, 6, 110, elsewhere(ONE, 110)),
+            (BrokerId(3), 6, 70, elsewhere(BrokerId(3), 70)),
+        ] {
+            let (mut log, requested) = (fed(), request(LeaderEpoch(epoch), offset));
+            log.fetched(broker, requested);
+            assert_eq!(log.answer(broker, requested, true), NotLeader);
+            assert_eq!(log.outcome(), outcome, "{requested:?}");
+            let other = fetch(&mut log, TWO, 70);
+            assert_eq!(other == NotLeader, outcome.is_some(), "{requested:?}");
+        }
+    }
+
+    #[test]
+    fn a_log_that_finishes_completes_only_the_strides_that_have_begun() {
+        let mut records = fed();
+        assert_eq!(fetch(&mut records, ONE, 70), Chunk('a'));
+        records.finish(Unserved::Withdrawn);
+        records.push(600..601, 'c');
+        assert_responses(
+            &mut records,
+            &[
+                (ONE, 110, NothingNew),
+                (TWO, 70, Chunk('a')),
+                (TWO, 110, HighWatermark),
+                (ONE, 110, HighWatermark),
+                (TWO, 110, NothingNew),
+                (ONE, 110, NothingNew),
+            ],
+        );
+        assert_eq!(records.outcome(), Some(Ok(())));
+        // (followers that have fetched, the last one was answered, outcome)
+        for (fetched, is_answered, outcome) in [
+            (&[ONE][..], true, Some(Err(Unserved::Late))),
+            (&[ONE, TWO], false, Some(Err(Unserved::Late))),
+            (&[ONE, TWO], true, None),
+        ] {
+            let mut log = log();
+            log.jump(9_000);
+            for broker in fetched {
+                log.fetched(*broker, request(OURS, 70));
+            }
+            if is_answered {
+                log.answer(*fetched.last().unwrap(), request(OURS, 70), true);
+            }
+            log.finish(Unserved::Late);
+            assert_eq!(log.outcome(), outcome, "{fetched:?} {is_answered}");
+            let response = fetch(&mut log, ONE, 70);
+            assert_eq!(response == OutOfRange, outcome.is_none());
+        }
+    }
+
+    #[test]
+    fn a_log_never_goes_back() {
+        let damaged = Some(Err(Unserved::Damaged));
+        for (offsets, outcome) in [(501..502, None), (500..502, damaged), (600..600, damaged)] {
+            let mut log = fed();
+            log.push(offsets, 'c');
+            assert_eq!(log.outcome(), outcome);
+        }
+        for (start, outcome) in [(71, None), (70, damaged), (0, damaged)] {
+            let mut log = log();
+            log.jump(start);
+            assert_eq!(log.outcome(), outcome, "{start}");
+        }
+    }
+}

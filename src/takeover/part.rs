@@ -1,0 +1,228 @@
+//! One partition of a takeover: its task, its time limits and its outcome. Must not send requests.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use super::Cut;
+use super::error::TakeoverError;
+use super::following::Followed;
+use super::load::Load;
+use super::logs::{Key, Logs};
+use crate::domain::takeover::{Aim, CutLog, Shown, Step, Tiering, Unserved, next};
+use crate::domain::types::{BrokerId, LeaderEpoch, TopicId, TopicPartition};
+use crate::kafka::cluster::{Metadata, PartitionMetadata};
+
+/// A step is taken again if the cluster still does not show its effect after this time.
+const AGAIN: Duration = Duration::from_millis(500);
+
+/// The longest time until a broker shows a change of replicas that the controller has accepted.
+const METADATA_LAG: Duration = Duration::from_secs(2);
+
+/// The longest time in which a log is to be cut. It usually takes half a second.
+const CUT_LIMIT: Duration = Duration::from_secs(10);
+
+/// After this time a load begins no further jump or chunk.
+const SERVE_LIMIT: Duration = Duration::from_secs(15);
+
+/// Until this time the followers may complete a jump or a chunk that one of them has got. A broker empties its logs one after the other.
+const FINISH_LIMIT: Duration = Duration::from_secs(30);
+
+/// One partition of a takeover.
+#[derive(Clone, Debug)]
+pub(super) struct Part {
+    pub(super) partition: TopicPartition,
+    topic_id: TopicId,
+    pub(super) task: Task,
+    /// The last step that changed something, and when it was taken.
+    taken: Option<(Step, Instant)>,
+    /// With an outcome, the partition goes back to its real brokers.
+    pub(super) outcome: Option<Result<(), TakeoverError>>,
+}
+
+/// The reason to take a partition over.
+#[derive(Clone, Debug)]
+pub(super) enum Task {
+    Cut(Planned),
+    /// The log grows behind this end. [`Logs`] has the load.
+    Load {
+        followed: LeaderEpoch,
+        end: i64,
+    },
+    /// An earlier process has left the partition behind.
+    Return,
+}
+
+/// The log that the followers shall have, and how its leader has it now.
+#[derive(Clone, Debug)]
+pub(super) struct Planned {
+    pub(super) log: CutLog,
+    pub(super) followed: LeaderEpoch,
+    pub(super) cut: Cut,
+    /// The followers do not learn of the cut while this is not `Off`.
+    pub(super) unchecked: Tiering,
+}
+
+impl Part {
+    fn new(partition: &TopicPartition, topic_id: TopicId, task: Task) -> Self {
+        Self {
+            partition: partition.clone(),
+            topic_id,
+            outcome: matches!(task, Task::Return).then_some(Ok(())),
+            task,
+            taken: None,
+        }
+    }
+
+    /// A log to cut. `last_epoch` belongs to the last record that stays, `followed` to the leader.
+    pub(super) fn cut(
+        cut: &Cut,
+        last_epoch: Option<LeaderEpoch>,
+        followed: LeaderEpoch,
+        tiering: Tiering,
+    ) -> Self {
+        let planned = Planned {
+            log: CutLog::new(cut.from, last_epoch, followed),
+            followed,
+            cut: cut.clone(),
+            unchecked: tiering,
+        };
+        Self::new(&cut.partition, cut.topic_id, Task::Cut(planned))
+    }
+
+    /// A log that gets a load. `followed` is the epoch of its leader.
+    pub(super) fn load(load: &Load, followed: LeaderEpoch) -> Self {
+        let end = load.end;
+        Self::new(&load.partition, load.topic_id, Task::Load { followed, end })
+    }
+
+    /// A partition that only has to be given back.
+    pub(super) fn abandoned(topic: &Arc<str>, partition: i32, topic_id: TopicId) -> Self {
+        let partition = TopicPartition::of(topic, partition);
+        Self::new(&partition, topic_id, Task::Return)
+    }
+
+    pub(super) const fn key(&self) -> Key {
+        (self.topic_id, self.partition.partition)
+    }
+
+    pub(super) const fn is_load(&self) -> bool {
+        matches!(self.task, Task::Load { .. })
+    }
+
+    /// The partition as the cluster shows it; `None` if its topic is gone.
+    pub(super) fn shown<'m>(&self, metadata: &'m Metadata) -> Option<&'m PartitionMetadata> {
+        let topic = metadata.topics.get(&self.partition.topic);
+        let topic = topic.filter(|topic| topic.topic_id == self.topic_id)?;
+        topic.partitions.get(&self.partition.partition)
+    }
+
+    /// Where we follow the leader.
+    pub(super) const fn followed(&self) -> Option<Followed> {
+        let (leader_epoch, end) = match &self.task {
+            Task::Cut(planned) => (planned.followed, planned.cut.end),
+            Task::Load { followed, end } => (*followed, *end),
+            Task::Return => return None,
+        };
+        Some(Followed {
+            topic_id: self.topic_id,
+            partition: self.partition.partition,
+            leader_epoch,
+            end,
+        })
+    }
+
+    pub(super) fn step(&self, us: BrokerId, is_fenced: bool, metadata: &Metadata) -> Step {
+        let aim = match self.outcome {
+            None => Aim::Cut,
+            Some(_) => Aim::Return,
+        };
+        // A deleted topic needs nothing more.
+        self.shown(metadata).map_or(Step::Done, |shown| {
+            let shown = Shown {
+                replicas: &shown.replicas,
+                isr: &shown.isr,
+            };
+            next(us, is_fenced, shown, aim)
+        })
+    }
+
+    /// The outcome of the task, `elapsed` after its beginning; `None` while it goes on.
+    pub(super) fn finished(
+        &self,
+        us: BrokerId,
+        logs: &Logs,
+        metadata: &Metadata,
+        elapsed: Duration,
+    ) -> Option<Result<(), TakeoverError>> {
+        let (partition, shown) = (&self.partition, self.shown(metadata));
+        if !self.is_load() {
+            let mut real = shown
+                .map(|shown| shown.replicas.clone())
+                .unwrap_or_default();
+            real.retain(|id| *id != us);
+            if !real.is_empty() && logs.is_cut_at(self.key(), &real) {
+                return Some(Ok(()));
+            }
+            return (elapsed > CUT_LIMIT).then(|| {
+                Err(TakeoverError::Passing(format!(
+                    "the brokers have not cut their logs within {CUT_LIMIT:?}"
+                )))
+            });
+        }
+        if shown.is_none() {
+            let message = format!("the destination does not list {partition} any more");
+            return Some(Err(TakeoverError::Passing(message)));
+        }
+        let overdue = (elapsed > FINISH_LIMIT).then_some(Err(Unserved::Late));
+        let outcome = logs
+            .outcome(self.key(), elapsed > SERVE_LIMIT)
+            .or(overdue)?;
+        Some(outcome.map_err(|reason| TakeoverError::Passing(format!("{partition}: {reason}"))))
+    }
+
+    /// Keeps the first outcome, and serves the log no more. A consumer that we still answered would stay with us.
+    pub(super) fn end(&mut self, outcome: Result<(), TakeoverError>, logs: Option<&Logs>) {
+        if self.outcome.is_some() {
+            return;
+        }
+        self.outcome = Some(outcome);
+        if let Some(logs) = logs {
+            logs.close(self.key());
+        }
+    }
+
+    /// True if the request that gives the partition back was sent.
+    pub(super) const fn is_returned(&self) -> bool {
+        matches!(self.taken, Some((Step::Return(_), _)))
+    }
+
+    /// The real brokers, if the last request has cancelled our joining.
+    pub(super) fn cancelled(&self) -> Option<Vec<BrokerId>> {
+        match &self.taken {
+            Some((Step::Cancel(real), _)) => Some(real.clone()),
+            _ => None,
+        }
+    }
+
+    /// True if the partition needs nothing more than this step.
+    pub(super) fn is_settled(&self, step: &Step) -> bool {
+        // Metadata without us can be older than our joining.
+        let joins =
+            matches!(&self.taken, Some((Step::Assign(_), at)) if at.elapsed() < METADATA_LAG);
+        self.outcome.is_some() && !joins && matches!(step, Step::Done | Step::Incomplete(_))
+    }
+
+    /// True if the step is due: it is new, or had no effect for a while.
+    pub(super) fn is_due(&mut self, step: &Step) -> bool {
+        let is_known = self
+            .taken
+            .as_ref()
+            .is_some_and(|(taken, at)| taken == step && at.elapsed() < AGAIN);
+        if !is_known {
+            self.taken = Some((step.clone(), Instant::now()));
+        }
+        !is_known
+    }
+}

@@ -1,0 +1,238 @@
+//! A turn: checks the logs of its loads, and leads those that are fit. Also gives back the partitions of a turn that was killed. Must not
+//! decide which partitions get a turn.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use super::error::TakeoverError;
+use super::group::Outcomes;
+use super::load::{Load, TURN_PARTITIONS};
+use super::{Fit, Takeover, Work, uploads};
+use crate::domain::takeover::{Aim, Shown, Step, Tiering, Unserved, next};
+use crate::domain::types::{BrokerId, LeaderEpoch, TopicPartition};
+use crate::kafka::cluster::{Lane, Metadata, Topics};
+use crate::kafka::offsets::{OffsetKind, list_offsets};
+
+/// The outcomes that are known so far.
+type Known = BTreeMap<TopicPartition, Result<(), TakeoverError>>;
+
+impl Takeover {
+    /// Leads these partitions once, and serves each load to the real brokers. Returns an outcome for each load, in their order, after the
+    /// partitions are given back. After an error the log can have a part of its load.
+    pub(crate) async fn serve(&self, loads: Vec<Load>) -> Outcomes {
+        let partitions: Vec<TopicPartition> =
+            loads.iter().map(|load| load.partition.clone()).collect();
+        let _turn = self.turn.lock().await;
+        let mut known = Known::new();
+        let of_all = Box::pin(self.serve_fit(loads, &mut known)).await;
+        let outcomes = partitions.into_iter().map(|partition| {
+            let outcome = known.remove(&partition);
+            (partition, outcome.unwrap_or_else(|| of_all.clone()))
+        });
+        outcomes.collect()
+    }
+
+    /// Gives back all partitions that name our broker id, and removes its registration. Registers first, so it cannot disturb a living
+    /// process. Does not register if it finds nothing to do.
+    pub(crate) async fn tidy(&self) -> Result<(), TakeoverError> {
+        let _turn = self.turn.lock().await;
+        let cluster_info = self.cluster_info().await?;
+        let leftovers = self.strays().leftovers(cluster_info.cordons).await?;
+        let incomplete = leftovers.incomplete;
+        if leftovers.is_due {
+            Box::pin(self.as_broker(&cluster_info, leftovers, Work::Nothing)).await?;
+        }
+        incomplete.map_or(Ok(()), |broker| Err(TakeoverError::incomplete(broker)))
+    }
+
+    /// Returns the error of all loads that have no outcome in `known`.
+    async fn serve_fit(&self, loads: Vec<Load>, known: &mut Known) -> Result<(), TakeoverError> {
+        let cluster_info = self.cluster_info().await?;
+        let leftovers = self.strays().leftovers(cluster_info.cordons).await?;
+        let mut fit = Vec::new();
+        for (leader, loads) in self.by_leader(loads, known).await? {
+            fit.extend(self.check_ends(leader, loads, known).await);
+        }
+        if !fit.is_empty() {
+            let work = Work::Loads(fit);
+            known.extend(Box::pin(self.as_broker(&cluster_info, leftovers, work)).await?);
+        }
+        Ok(())
+    }
+
+    /// Checks the topics and the replicas. Returns the loads that pass, by their leaders.
+    async fn by_leader(
+        &self,
+        loads: Vec<Load>,
+        known: &mut Known,
+    ) -> Result<BTreeMap<BrokerId, Vec<Fit>>, TakeoverError> {
+        let partitions: Vec<TopicPartition> =
+            loads.iter().map(|load| load.partition.clone()).collect();
+        let topics: BTreeSet<Arc<str>> =
+            partitions.iter().map(|tp| Arc::clone(&tp.topic)).collect();
+        let topics: Vec<Arc<str>> = topics.into_iter().collect();
+        let tierings = uploads::tierings(&self.cluster, &topics, self.timeout).await?;
+        let pending = self.replicas().all_pending(&partitions).await?;
+        let metadata = self.replicas().metadata(Topics::Named(topics)).await?;
+        let mut by_leader = BTreeMap::<BrokerId, Vec<Fit>>::new();
+        for (number, load) in loads.into_iter().enumerate() {
+            let partition = load.partition.clone();
+            let checked = match tierings.of(&partition.topic) {
+                Err(error) => Err(error),
+                Ok(tiering) if tiering != Tiering::Off => Err(TakeoverError::Refused(format!(
+                    "{partition} has tiered storage at the destination, and truemirror leads no such partition: set method = \"append\""
+                ))),
+                Ok(_) if number >= TURN_PARTITIONS => Err(TakeoverError::Passing(format!(
+                    "a turn takes at most {TURN_PARTITIONS} partitions"
+                ))),
+                Ok(_) if pending.contains(&partition) => Err(TakeoverError::reassigned(&partition)),
+                Ok(_) => check_replicas(self.broker_id(), load, &metadata)
+                    .map_err(|reason| TakeoverError::Passing(format!("{partition}: {reason}"))),
+            };
+            match checked {
+                Ok((leader, fit)) => by_leader.entry(leader).or_default().push(fit),
+                Err(error) => {
+                    known.insert(partition, Err(error));
+                }
+            }
+        }
+        Ok(by_leader)
+    }
+
+    /// Returns the loads whose logs are replicated, and end where they were compared.
+    async fn check_ends(&self, leader: BrokerId, mut all: Vec<Fit>, known: &mut Known) -> Vec<Fit> {
+        for kind in [OffsetKind::LogEnd, OffsetKind::HighWatermark] {
+            let parts: Vec<(TopicPartition, LeaderEpoch)> = all
+                .iter()
+                .map(|fit| (fit.load.partition.clone(), fit.followed))
+                .collect();
+            let listed = self.offsets(leader, kind, &parts).await;
+            let mut listed = listed.into_iter();
+            all.retain(|Fit { load, .. }| {
+                let error = match listed.next() {
+                    Some(Ok(offset)) if offset == load.end => return true,
+                    Some(Ok(offset)) => TakeoverError::moved(&load.partition, offset, load.end),
+                    Some(Err(error)) => error,
+                    None => TakeoverError::Passing(format!("{} has no end", load.partition)),
+                };
+                known.insert(load.partition.clone(), Err(error));
+                false
+            });
+            if all.is_empty() {
+                break;
+            }
+        }
+        all
+    }
+
+    /// One offset of each of these logs, in their order.
+    async fn offsets(
+        &self,
+        leader: BrokerId,
+        kind: OffsetKind,
+        parts: &[(TopicPartition, LeaderEpoch)],
+    ) -> Vec<Result<i64, TakeoverError>> {
+        let what = format!("cannot ask broker {leader} for the end of a log");
+        let connection = match self.cluster.broker(leader, Lane::Control).await {
+            Ok(connection) => connection,
+            Err(error) => return vec![Err(TakeoverError::retriable(&what, &error)); parts.len()],
+        };
+        match list_offsets(&connection, kind, parts, self.timeout).await {
+            Ok(all) => {
+                let offsets = all.into_iter().map(|(_, listed)| match listed {
+                    Ok(listed) => Ok(listed.offset),
+                    Err(error) => Err(TakeoverError::retriable(&what, &error)),
+                });
+                offsets.collect()
+            }
+            Err(error) => vec![Err(TakeoverError::retriable(&what, &error)); parts.len()],
+        }
+    }
+}
+
+/// Checks that the load is still wanted, and that its partition has only real brokers, all in sync. Returns its leader too.
+fn check_replicas(
+    us: BrokerId,
+    load: Load,
+    metadata: &Metadata,
+) -> Result<(BrokerId, Fit), String> {
+    if !(load.permit)() {
+        return Err(Unserved::Withdrawn.to_string());
+    }
+    let topic = metadata.topics.get(&load.partition.topic);
+    let topic = topic.filter(|topic| topic.topic_id == load.topic_id);
+    let Some(found) = topic.and_then(|topic| topic.partitions.get(&load.partition.partition))
+    else {
+        return Err("the destination does not list it any more".to_owned());
+    };
+    let shown = Shown {
+        replicas: &found.replicas,
+        isr: &found.isr,
+    };
+    match (next(us, true, shown, Aim::Cut), found.leader) {
+        (Step::GiveUp(reason), _) => Err(reason.to_string()),
+        (Step::Assign(_), Some(leader)) => {
+            let fit = Fit {
+                load,
+                replicas: found.replicas.clone(),
+                followed: found.leader_epoch,
+            };
+            Ok((leader, fit))
+        }
+        (Step::Assign(_), None) => Err("it has no leader".to_owned()),
+        _ => Err(format!("it still has a replica on broker {us}")),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::load::Content;
+    use super::*;
+    use crate::domain::types::TopicId;
+    use crate::kafka::cluster::{PartitionMetadata, TopicMetadata};
+    use crate::wire::error_code::ErrorCode;
+
+    #[test]
+    fn only_a_permitted_load_of_a_whole_partition_is_fit() {
+        let ids = |ids: &[i32]| ids.iter().copied().map(BrokerId).collect::<Vec<_>>();
+        for (is_permitted, id, replicas, isr, leader, words) in [
+            (true, 1, &[1, 2][..], &[2, 1][..], Some(2), ""),
+            (false, 1, &[1, 2], &[1, 2], Some(2), "may not write"),
+            (true, 7, &[1, 2], &[1, 2], Some(2), "does not list"),
+            (true, 1, &[1, 2], &[2], Some(2), "broker 1 is not in sync"),
+            (true, 1, &[1, 2], &[1, 2], None, "no leader"),
+            (true, 1, &[9, 1, 2], &[1, 2], Some(2), "on broker 9"),
+        ] {
+            let partition = PartitionMetadata {
+                leader: leader.map(BrokerId),
+                leader_epoch: LeaderEpoch(4),
+                replicas: ids(replicas),
+                isr: ids(isr),
+                error: ErrorCode::NONE,
+            };
+            let topic = TopicMetadata {
+                topic_id: TopicId([id; 16]),
+                is_internal: false,
+                error: ErrorCode::NONE,
+                partitions: [(0, partition)].into(),
+            };
+            let mut metadata = Metadata::default();
+            metadata.topics.insert("t".into(), topic);
+            let load = Load {
+                partition: TopicPartition::new("t", 0),
+                topic_id: TopicId([1; 16]),
+                end: 0,
+                content: Content::Jump { start: 5 },
+                permit: Arc::new(move || is_permitted),
+                reached: Arc::default(),
+            };
+            match check_replicas(BrokerId(9), load, &metadata) {
+                Ok((leader, fit)) => {
+                    assert_eq!((words, leader), ("", BrokerId(2)));
+                    assert_eq!((fit.replicas, fit.followed), (ids(&[1, 2]), LeaderEpoch(4)));
+                }
+                Err(reason) => assert!(!words.is_empty() && reason.contains(words), "{reason}"),
+            }
+        }
+    }
+}
