@@ -49,6 +49,8 @@
 //!
 //! | subject | file |
 //! |---|---|
+//! | Offsets without records are left out, filled in bulk or filled with control records | `domain/fill.rs`; `mirror/partition/fill.rs` finds the stretch ahead |
+//! | The time and disk space that `init`, `check` and `plan` announce | `cli/survey/cost.rs`; `stretches.rs` and `samples.rs` beside it read the clusters |
 //! | An open transaction is held back | `mirror/fetch/transactions.rs` |
 //! | A stop finds the source dead | `mirror/stop/source_liveness.rs` |
 //! | A stop writes a control record, or none | `domain/partition/late.rs`; `mirror/ownership.rs` holds back the appends of a former owner |
@@ -88,7 +90,7 @@
 //! |---|---|---|
 //! | `main` | command line, logging, exit code | everything |
 //! | [`app`] | builds, starts and stops the parts | everything below but [`cli`] and [`verify`] |
-//! | [`cli`] | the commands, one file or directory for each; `survey` reads both clusters for `check` and `plan` | [`config`], [`coordinator`] (reads the state topic), [`domain`], [`kafka`], `removal`, [`security`], [`takeover`], [`verify`], [`wire`] |
+//! | [`cli`] | the commands, one file or directory for each; `survey` reads both clusters for `check`, `plan` and `init` | [`config`], [`coordinator`] (reads the state topic), [`domain`], [`kafka`], `removal`, [`security`], [`takeover`], [`verify`], [`wire`] |
 //! | [`http`] | metrics, health, status, the status page; changes nothing | [`config`], [`domain`], [`metrics`], [`security`], [`wire`] |
 //! | [`mirror`] | the data path of one mirror | [`config`], [`coordinator`], [`domain`], [`kafka`], [`metrics`], [`verify`], [`wire`] |
 //! | [`sync`] | topics, partitions, configs, groups, ACLs, quotas | [`config`], [`coordinator`], [`domain`], [`kafka`], [`metrics`], `removal`, [`rescue`], [`takeover`], [`verify`], [`wire`] |
@@ -120,6 +122,7 @@
 //! | hole, filler | offsets at which consumers of the source see no record; the control record at such an offset |
 //! | prefix | the offsets in front of a source log that begins above 0 |
 //! | gap | offsets whose records the source removed before they were copied |
+//! | stretch | the prefix, the gap or the holes that lie ahead of a partition |
 //! | undecided | offsets behind the last stable offset |
 //! | lag | offsets from the destination's high watermark to the source's last stable offset |
 //! | backlog | records of a partition that did not fit into the response to a long poll |

@@ -42,6 +42,19 @@ groups:
             well. Run "truemirror describe --mirror {{ $labels.mirror }}": the reason names the producer id and the command that aborts
             the transaction. Make sure first that its producer is dead.
 
+      # The metric rises only after 10 minutes without progress.
+      - alert: TruemirrorCleanerStuck
+        expr: truemirror_cleaner_stuck_partitions > 0
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: "The destination's log cleaner does not clean {{ $value }} partitions of mirror {{ $labels.mirror }}"
+          description: >-
+            truemirror still copies their records, but they hold fillers that consumers can see, so a failover cannot end. Run
+            "truemirror describe --mirror {{ $labels.mirror }}": the reason names the broker. Repair its cleaner (log-cleaner.log). Or set
+            mirror.fill.method to control-records, and mirror the topic again.
+
       # Every process reports the same number.
       - alert: TruemirrorWritesAfterStop
         expr: max by (mirror, topic, producer) (truemirror_source_records_after_stop) > 0

@@ -388,7 +388,7 @@ impl Mirrors {
             replication_factor: mirror.topics.replication_factor,
             on_divergence: mirror.policy.on_divergence,
             rescue: mirror.policy.rescue,
-            prefix_limit: mirror.fill.prefix_limit,
+            prefix_limit: mirror.fill.longest_prefix(),
             state_topic: config.state.topic.as_str().into(),
             fingerprint: mirror.fingerprint(),
             compared: compared.clone(),

@@ -9,6 +9,7 @@ use super::ConfigArgs;
 use super::mirrors::{NotOneMirror, only};
 use super::tables::{Marks, mirror_table, written};
 use crate::config::{Config, ConfigErrors, HTTP_BIND, LISTENER_BIND};
+use crate::domain::fill::Method;
 
 /// Arguments of `reverse`.
 #[derive(Debug, Args)]
@@ -92,6 +93,11 @@ fn reversed(tables: &Table, name: &str) -> String {
     let mut destination = taken(&mut tables, "destination");
     // The id and the controllers of a cluster belong to its own side.
     destination.remove("takeover");
+    if let Some(Value::Table(fill)) = mirror.get_mut("fill")
+        && fill.get("method").and_then(Value::as_str) == Some(Method::Takeover.name())
+    {
+        fill.remove("method");
+    }
     source.remove("cluster_id");
     let mut new_source = Table::new();
     for key in ["bootstrap_servers", "security"] {
@@ -213,6 +219,8 @@ cluster_id = "abc"
 include = ["orders", "a\\.b \"ü\""]
 [mirror.policy]
 on_gap = "fail"
+[mirror.fill]
+method = "takeover"
 "#;
 
     #[test]
@@ -227,6 +235,7 @@ on_gap = "fail"
         assert_eq!(servers(&destination.bootstrap_servers), ["eu:9092"]);
         assert_eq!(destination.broker_id, None);
         assert_eq!(destination.takeover, None);
+        assert_eq!(config.mirrors[0].fill.method, Method::Append);
         assert_eq!(destination.connection.client_id, "tm");
         assert_eq!(
             (config.group.id.as_str(), &config.group.member_id),

@@ -350,6 +350,16 @@ pub struct Fill {
     pub threshold: Duration,
 }
 
+impl Fill {
+    /// The highest start of a source log at which a copy can begin. A jump has no limit.
+    pub(crate) const fn longest_prefix(&self) -> i64 {
+        match self.method {
+            Method::Takeover => i64::MAX,
+            Method::Append | Method::ControlRecords => self.prefix_limit,
+        }
+    }
+}
+
 /// Fingerprints are made of this text, and the state topic stores them. So `method` and `threshold` appear only if they are not the default.
 impl fmt::Debug for Fill {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

@@ -60,6 +60,17 @@ pub enum Method {
     ControlRecords,
 }
 
+impl Method {
+    /// The value in the configuration.
+    pub(crate) const fn name(self) -> &'static str {
+        match self {
+            Self::Append => "append",
+            Self::Takeover => "takeover",
+            Self::ControlRecords => "control-records",
+        }
+    }
+}
+
 /// Says in the state topic that the log of a partition may hold fillers that consumers can see.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum FillStage {

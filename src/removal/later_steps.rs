@@ -97,7 +97,7 @@ impl Subject<'_> {
                 found.extend(too_high.map(|(partition, ends)| {
                     Obstacle::Fatal(format!(
                         "partition {partition} of the source starts at offset {}, and mirror.fill.prefix_limit allows {limit} to be filled \
-                         in front of it; nothing was deleted",
+                         in front of it; nothing was deleted; raise this limit, or set mirror.fill.method = \"takeover\"",
                         ends.log_start
                     ))
                 }));

@@ -51,7 +51,7 @@ impl Settings {
             on_divergence: mirror.policy.on_divergence,
             rescue: mirror.policy.rescue,
             replication_factor: mirror.topics.replication_factor,
-            prefix_limit: mirror.fill.prefix_limit,
+            prefix_limit: mirror.fill.longest_prefix(),
             config_exclude: mirror.topics.config_exclude.clone(),
             request_timeout,
         }

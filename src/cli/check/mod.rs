@@ -4,12 +4,12 @@
 mod acls_and_quotas;
 mod clusters;
 mod divergence;
+mod fill;
 mod grants;
 mod group;
 mod groups;
 mod literals;
 mod ports;
-mod prefix;
 mod read_only;
 mod report;
 mod state;
@@ -25,7 +25,7 @@ pub use self::grants::{GrantFlags, Grants, grants};
 pub use self::report::{CheckReport, Findings, Row, Verdict};
 use super::mirrors::Endpoint;
 use super::plan::{self, Action};
-use super::survey::topics::{MirrorTopics, plan_topics};
+use super::survey::topics::plan_topics;
 use super::survey::{self, Connected, Pair};
 use crate::config::{Config, Mirror};
 use crate::coordinator::ReadModel;
@@ -117,15 +117,17 @@ async fn check_mirror(
         write_fence::check(&pair, &planned, report).await;
         divergence::check(&pair, &planned, report).await;
         if plan::identity(&pair).is_none() {
-            existing_topics(&pair, &planned, report).await;
+            let existing = plan::existing::plan(&pair, &planned).await;
+            existing_topics(existing.rows, report);
+            fill::check(&pair, &planned, &existing.restarts.deleted, report).await;
         }
     }
     Some(source)
 }
 
 /// Topics that already exist at the destination: `run` may refuse or delete them.
-async fn existing_topics(pair: &Pair<'_>, planned: &MirrorTopics, report: &mut CheckReport) {
-    for row in plan::existing::plan(pair, planned).await.rows {
+fn existing_topics(rows: Vec<plan::Row>, report: &mut CheckReport) {
+    for row in rows {
         let (what, mirror) = (row.what, &row.mirror);
         let found = format!("{}: {}", row.name, row.remark);
         match row.action {

@@ -9,7 +9,6 @@ use super::permissions::{
     ALTER, ALTER_CONFIGS, DELETE, DESCRIBE, DESCRIBE_CONFIGS, Operation, READ, WRITE, allowed,
     missing,
 };
-use super::prefix;
 use super::report::{CheckReport, some};
 use crate::cli::survey::topics::{MirrorTopics, Topic, TopicPlan, count, source_states};
 use crate::cli::survey::{Connected, Pair, SurveyError};
@@ -42,7 +41,6 @@ pub(super) async fn check(pair: &Pair<'_>, planned: &MirrorTopics, report: &mut 
         return;
     }
     permissions(pair, &matched, planned, report).await;
-    prefix::check(pair, &matched, report).await;
     let planned = planned
         .iter()
         .filter(|(name, _)| matched.contains_key(*name));

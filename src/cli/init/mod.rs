@@ -5,6 +5,7 @@ mod arguments;
 mod cluster_input;
 mod copies;
 mod files;
+mod fill;
 mod missing;
 mod mm2;
 mod prompt;
@@ -152,6 +153,9 @@ pub async fn init_with(args: &InitArgs, flags: &InitFlags) -> Result<Option<Conf
             "wrote {shown}: mirror {}, {topics}\n",
             mirror.name
         ))?;
+    }
+    for mirror in &config.mirrors {
+        fill::report(&config, mirror).await?;
     }
     if let Some(from) = &flags.from {
         let from = from.display();

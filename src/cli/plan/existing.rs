@@ -20,18 +20,18 @@ const WHAT: &str = "existing topic";
 #[derive(Debug, Default)]
 pub(in crate::cli) struct Existing {
     pub(in crate::cli) rows: Vec<Row>,
-    pub(super) restarts: Restarts,
+    pub(in crate::cli) restarts: Restarts,
 }
 
 /// The existing topics whose copy `run` would begin again. The commits of groups depend on them.
 #[derive(Debug, Default)]
-pub(super) struct Restarts {
+pub(in crate::cli) struct Restarts {
     /// Topics that `run` continues at their end.
     pub(super) continued: Vec<Arc<str>>,
     /// Topics that `run` truncates, with the new ends of their partitions.
     pub(super) truncated: BTreeMap<Arc<str>, Ends>,
     /// Topics that `run` deletes, with their offsets.
-    pub(super) deleted: BTreeSet<Arc<str>>,
+    pub(in crate::cli) deleted: BTreeSet<Arc<str>>,
 }
 
 /// A row for each existing topic with a partition that is not being copied, or for each partition that `run` truncates.

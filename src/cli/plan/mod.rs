@@ -5,6 +5,7 @@
 
 mod acls;
 pub(super) mod existing;
+mod fill;
 mod groups;
 mod quotas;
 mod read_only;
@@ -112,6 +113,7 @@ async fn mirror_rows(pair: &Pair<'_>, taken: &mut BTreeMap<Arc<str>, Arc<str>>) 
     rows.extend(unselected::rows(pair));
     let existing = existing::plan(pair, &topics).await;
     rows.extend(existing.rows);
+    rows.extend(fill::rows(pair, &topics, &existing.restarts.deleted).await);
     rows.extend(read_only::rows(pair, &topics).await);
     rows.extend(groups::rows(pair, &topics, existing.restarts).await);
     let pairing = match pair.mirror.pair {

@@ -1,6 +1,9 @@
-//! Both clusters of a mirror, as `check` and `plan` see them. Must not change a cluster, nor print: each command shows what it needs.
+//! Both clusters of a mirror, as `check`, `plan` and `init` see them. Must not change a cluster, nor print: each command shows what it needs.
 
+pub(super) mod cost;
+mod samples;
 pub(super) mod state;
+mod stretches;
 pub(super) mod topics;
 
 use std::collections::BTreeSet;

@@ -88,6 +88,14 @@ impl Topic {
 
 pub(in crate::cli) type MirrorTopics = BTreeMap<Arc<str>, Topic>;
 
+/// The topics that `run` would copy, at the latest when it may create them.
+pub(in crate::cli) fn to_be_copied(topics: &MirrorTopics) -> Vec<Arc<str>> {
+    let copied = topics.iter().filter(|(_, topic)| {
+        topic.is_mirrored() || matches!(topic.plan, TopicPlan::Uncreatable(_))
+    });
+    copied.map(|(name, _)| Arc::clone(name)).collect()
+}
+
 /// Plans every topic that the mirror's filter matches.
 pub(in crate::cli) async fn plan_topics(
     pair: &Pair<'_>,
@@ -222,9 +230,9 @@ pub(in crate::cli) fn count(topic: &TopicMetadata) -> i32 {
 }
 
 /// Configs of topics, or the reason why they are unknown.
-type Described<C = Configs> = BTreeMap<Arc<str>, Result<C, SurveyError>>;
+pub(super) type Described<C = Configs> = BTreeMap<Arc<str>, Result<C, SurveyError>>;
 
-async fn configs(connected: &Connected, names: &[Arc<str>]) -> Described {
+pub(super) async fn configs(connected: &Connected, names: &[Arc<str>]) -> Described {
     let mut found = Described::new();
     for some in names.chunks(DESCRIBED_AT_ONCE) {
         let responses = async {

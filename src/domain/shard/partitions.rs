@@ -189,3 +189,73 @@ pub fn last_mirror(epoch: LeaderEpoch, offset: i64) -> Option<LastMirrorEpochsVa
         last_mirror_offset: offset,
     })
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::domain::types::TopicId;
+
+    fn write(state: Option<PartitionState>, fill_stage: Option<FillStage>) -> PartitionWrite {
+        PartitionWrite {
+            state,
+            fill_stage,
+            ..PartitionWrite::default()
+        }
+    }
+
+    #[test]
+    fn a_log_that_awaits_the_cleaner_is_neither_mirroring_nor_stopped() {
+        use FillStage::{Cleaning, Closing, Filling, Prefix};
+        use PartitionState::{Failed, LogTruncation, Mirroring, Stopped, Stopping};
+        let none = FillStage::None;
+        // The state and the stage before, those of the write, and the stage after it unless it is refused.
+        for (state, fill_stage, to, written, wanted) in [
+            (LogTruncation, Filling, Some(Mirroring), None, None),
+            (Stopping, Cleaning, Some(Stopped), None, None),
+            (Mirroring, none, None, Some(Filling), None),
+            (
+                LogTruncation,
+                Cleaning,
+                Some(Mirroring),
+                Some(none),
+                Some(none),
+            ),
+            (LogTruncation, Closing, Some(Failed), None, Some(Closing)),
+            (Failed, Closing, Some(LogTruncation), None, Some(Closing)),
+            (Mirroring, none, None, Some(Prefix), Some(Prefix)),
+        ] {
+            let before = PartitionValue {
+                state,
+                fill_stage,
+                ..PartitionValue::default()
+            };
+            let after = before.after(&write(to, written));
+            let found = after.ok().map(|value| value.fill_stage);
+            assert_eq!(found, wanted, "{before:?} {to:?} {written:?}");
+        }
+    }
+
+    #[test]
+    fn a_stage_and_a_state_do_not_replace_each_other() {
+        let history = |id| Some(History::unknown((TopicId([id; 16]), TopicId([9; 16]))));
+        let stage = PartitionWrite {
+            adopted_below: Some(5),
+            history: history(1),
+            ..write(None, Some(FillStage::Filling))
+        };
+        let state = PartitionWrite {
+            history: history(2),
+            ..write(Some(PartitionState::Stopping), None)
+        };
+        let both = PartitionWrite {
+            adopted_below: Some(5),
+            fill_stage: Some(FillStage::Filling),
+            ..state.clone()
+        };
+        assert_eq!(stage.clone().in_place_of(state.clone()), both);
+        assert_eq!(state.in_place_of(stage.clone()), both);
+        assert_eq!(PartitionWrite::default().in_place_of(stage.clone()), stage);
+        let later = write(None, Some(FillStage::Closing)).in_place_of(stage);
+        assert_eq!(later.fill_stage, Some(FillStage::Closing));
+    }
+}

@@ -7,6 +7,7 @@ use std::process::{Command, Output, Stdio};
 
 use truemirror::config::{Acks, Config, LogFormat};
 use truemirror::domain::align::OnGap;
+use truemirror::domain::fill::Method;
 use truemirror::domain::read_only::ReadOnlyPolicy;
 use truemirror::domain::recreate::OnDivergence;
 use truemirror::kafka::record_format::{describe, hide_records};
@@ -160,7 +161,7 @@ fn every_default_in_the_example_is_the_codes() {
         uncommented.push_str(key.unwrap_or(line));
         uncommented.push('\n');
     }
-    assert_eq!(shown, 46, "the example shows every key that has a default");
+    assert_eq!(shown, 48, "the example shows every key that has a default");
     let (minimal, _) = shipped("truemirror.minimal.toml");
     let defaults = Config::load(&minimal).unwrap();
     assert_eq!(
@@ -173,6 +174,52 @@ fn every_default_in_the_example_is_the_codes() {
         defaults,
         "uncommented"
     );
+}
+
+#[test]
+fn a_fill_method_is_read_and_a_takeover_needs_its_table() {
+    let text = |keys: &str| format!("{GOOD}[mirror.fill]\n{keys}\n");
+    let table =
+        "[destination.takeover]\ncontrollers = ['c:9093']\nbroker_id = 900\nbind = '10.0.0.5:9095'";
+    let default = Config::parse("f", GOOD).unwrap().mirrors.remove(0);
+    // The state topic has fingerprints of this text.
+    let printed = format!("{:?}", default.fill);
+    assert_eq!(printed, "Fill { prefix_limit: 10000000000 }");
+    for (keys, method, seconds) in [
+        ("threshold = '0s'".to_owned(), Method::Append, 0),
+        (
+            "method = 'control-records'".to_owned(),
+            Method::ControlRecords,
+            10,
+        ),
+        (
+            format!("method = 'takeover'\n{table}"),
+            Method::Takeover,
+            10,
+        ),
+    ] {
+        let mirror = Config::parse("f", &text(&keys)).unwrap().mirrors.remove(0);
+        assert_eq!(mirror.fill.method, method, "{keys}");
+        assert_eq!(mirror.fill.threshold.as_secs(), seconds, "{keys}");
+        assert_ne!(mirror.fingerprint(), default.fingerprint(), "{keys}");
+    }
+    for (keys, wanted) in [
+        (
+            "method = \"takeover\"",
+            "mirror.fill.method: \"takeover\" needs the table [destination.takeover]",
+        ),
+        (
+            "method = \"bulk\"",
+            "allowed: \"append\" or \"takeover\" or \"control-records\"",
+        ),
+        (
+            "threshold = 10",
+            "allowed: a duration in quotes from \"0s\"",
+        ),
+    ] {
+        let found = faults(&text(keys)).join("\n");
+        assert!(found.contains(wanted), "{keys}: {found}");
+    }
 }
 
 #[test]

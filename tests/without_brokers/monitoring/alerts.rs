@@ -89,6 +89,7 @@ fn healthy() -> Metrics {
     stopped.lag_seconds.set(86_400.0);
     open_transaction(&metrics, 900.0);
     late_writes(&metrics, 0);
+    metrics.cleaner_stuck.with_label_values(&["m"]).set(0);
     let source = &metrics.source_last_contact_seconds;
     source.with_label_values(&["m"]).set(60.0);
     metrics.destination_last_contact_seconds.set(60.0);
@@ -151,6 +152,11 @@ fn faults() -> Vec<(
             "TruemirrorTransactionOpen",
             |m| open_transaction(m, 901.0),
             Some(("topic", "t")),
+        ),
+        (
+            "TruemirrorCleanerStuck",
+            |m| m.cleaner_stuck.with_label_values(&["m"]).set(1),
+            Some(("mirror", "m")),
         ),
         (
             "TruemirrorWritesAfterStop",

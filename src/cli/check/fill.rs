@@ -1,0 +1,41 @@
+//! The rows about offsets without records: their time and disk space, and prefixes above the limit. Must not estimate: `survey::cost` does.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use super::report::CheckReport;
+use crate::cli::survey::Pair;
+use crate::cli::survey::cost::estimate;
+use crate::cli::survey::topics::{MirrorTopics, to_be_copied};
+
+/// `deleted` has the topics that `run` deletes and copies again.
+pub(super) async fn check(
+    pair: &Pair<'_>,
+    planned: &MirrorTopics,
+    deleted: &BTreeSet<Arc<str>>,
+    report: &mut CheckReport,
+) {
+    let label = pair.mirror.name.as_str();
+    let costs = estimate(pair, &to_be_copied(planned), deleted).await;
+    if let Some(error) = costs.unreadable {
+        report.warn("prefix", label, error.found, error.remedy);
+    }
+    for cost in &costs.topics {
+        let check = match cost.has_prefix {
+            true => "prefix",
+            false if cost.is_notable() => "holes",
+            false => continue,
+        };
+        let found = format!("{}: {}", cost.topic, cost.found);
+        match &cost.refusal {
+            Some(remedy) => report.fail(check, label, found, remedy),
+            None => report.ok(check, label, found),
+        }
+    }
+    if let Some(total) = costs.total {
+        match total.faster {
+            Some(advice) => report.warn("fill", label, total.found, advice),
+            None => report.ok("fill", label, total.found),
+        }
+    }
+}
