@@ -58,6 +58,8 @@
 //! | A stop raises the leader epochs | `domain/failover/epochs.rs`; `sync/epochs` holds the elections |
 //! | Producers write to the source after a stop | `sync/source_watch`; `domain/failover/forgotten_producers.rs` decides |
 //! | A switch proves that the copy is complete | `domain/failover/switch.rs`; `sync/switch` does its steps, `domain/shard/switches.rs` records them |
+//! | A gap is filled like a prefix | `mirror/gaps.rs`; `kafka/readers.rs` finds the groups that read the topic |
+//! | The topic configs of a bulk fill | `domain/topics/cleaning.rs`; `sync/fill_configs.rs` sets them, `kafka/cleaner.rs` observes the brokers |
 //! | A topic is created | `sync/topics/create.rs` |
 //! | A group offset is committed | `sync/groups/commit.rs`; `sync/groups/inherited.rs` moves groups back after a truncation |
 //! | The commits at the destination that are truemirror's own | `domain/groups/own_commits.rs` |

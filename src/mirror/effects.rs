@@ -42,6 +42,8 @@ pub(crate) enum Step {
     HoldConfigs,
     /// `sync` does not repeat a failed hold for a topic that is being stopped.
     AllowHoldAgain,
+    /// Find the groups that read the topics with a gap.
+    ReadGroups,
     ReadWatermark,
     Trim,
     ReadSourceEnds,

@@ -39,6 +39,13 @@ pub(crate) struct LaneKey {
     pub(crate) number: u16,
 }
 
+impl LaneKey {
+    /// The lane for the batches of prefixes and bulk fills. They take a broker long, and the records of other topics must not wait for them.
+    pub(crate) const fn for_fills(broker: BrokerId) -> Self {
+        Self { broker, number: 3 }
+    }
+}
+
 /// The key of a connection for control batches.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct MarkerLane {

@@ -18,6 +18,7 @@ mod config_holds;
 mod context;
 mod effects;
 mod fetch;
+mod gaps;
 mod keys;
 mod memory;
 mod offsets;
@@ -50,6 +51,7 @@ use self::context::Context;
 pub use self::context::MirrorParts;
 use self::effects::{Effects, Step, TICK, Timer};
 use self::fetch::Fetchers;
+use self::gaps::Gaps;
 use self::keys::{PartitionKey, Tag};
 use self::memory::Memory;
 use self::partition::Partitions;
@@ -89,6 +91,7 @@ struct Mirror {
     aligner: Aligner,
     verifier: Verifier,
     retention: Retention,
+    gaps: Gaps,
     stops: Stops,
     config_holds: ConfigHolds,
     open_transactions: OpenTransactions,
@@ -134,6 +137,7 @@ impl Mirror {
             aligner: Aligner::default(),
             verifier: Verifier::default(),
             retention: Retention::default(),
+            gaps: Gaps::default(),
             stops: Stops::default(),
             config_holds: ConfigHolds::default(),
             open_transactions: OpenTransactions::default(),
@@ -284,9 +288,13 @@ impl Mirror {
         match step {
             Step::Reconcile => partition.on(Event::Reconcile, cx, effects),
             Step::Begin => retention::begin(partition, cx, effects),
-            Step::Copy => partition.on(Event::Copy, cx, effects),
+            Step::Copy => {
+                gaps::finish(partition, cx, effects);
+                partition.on(Event::Copy, cx, effects);
+            }
             Step::Advance => match partition.state() {
                 State::Stopping { .. } => {
+                    gaps::advance_stop(partition, cx, effects);
                     let inputs =
                         stop::inputs(partition, self.fetchers.is_in_backlog(partition), cx);
                     partition.on(Event::StopStep(inputs), cx, effects);
@@ -310,6 +318,7 @@ impl Mirror {
             Step::WriteState => self.state_writer.wake(key),
             Step::HoldConfigs => self.config_holds.request(&partition.name().topic, cx),
             Step::AllowHoldAgain => self.config_holds.forget(&partition.name().topic),
+            Step::ReadGroups => self.gaps.read_groups(cx, effects),
             Step::ReadWatermark => self.reads.read_watermarks(partitions, &[key], cx, effects),
             Step::Trim => retention::trim(partitions, &[key], cx, effects),
             Step::ReadSourceEnds => self.stops.read_source_ends(partition, cx),
@@ -430,6 +439,10 @@ impl Mirror {
             Response::EpochEnds(ends) => stop::epoch_ends_read(partitions, ends),
             Response::RestingEnds(source, destination) => {
                 status::resting_ends_read(partitions, &source, &destination, effects)
+            }
+            Response::Readers(found) => self.gaps.groups_read(&found, partitions, effects),
+            Response::OwnEnd(key, end, found) => {
+                gaps::own_end_read(partitions, (key, end), found, cx, effects)
             }
             Response::ProducerExpiration(found) => {
                 cx.producer_expiration = Some(found.unwrap_or(PRODUCER_EXPIRATION));
@@ -575,6 +588,7 @@ impl Mirror {
         let keys: &[_] = &busy.map(|one| one.key()).collect::<Vec<_>>();
         partitions.each(keys, |partition| {
             partition.free_stalled_queue(now);
+            gaps::tick(partition, now, effects);
             let unconfirmed_since = partition.source().unconfirmed_since();
             partition.on(Event::SourceLeader { unconfirmed_since }, cx, effects);
             // The process may not have been allowed to fill them before.

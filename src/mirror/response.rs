@@ -18,6 +18,7 @@ use crate::kafka::connect::ConnectError;
 use crate::kafka::connection::Connection;
 use crate::kafka::fetcher::{FetchError, FetchOutcome, Fetcher};
 use crate::kafka::offsets::PartitionError;
+use crate::kafka::readers::Readers;
 use crate::verify::PartitionReport;
 use crate::verify::alignment::Alignment;
 use crate::wire::error_code::ErrorCode;
@@ -44,6 +45,9 @@ pub(crate) enum Response {
     EpochEnds(Vec<(Tag, (LeaderEpoch, i64))>),
     /// The ends of the source's logs, and the high watermarks of the destination's.
     RestingEnds(Vec<(Tag, SourceEnds)>, Vec<(Tag, i64)>),
+    Readers(Result<Readers, String>),
+    /// The end of a stopped log with a gap, and the end of our own batches in it.
+    OwnEnd(PartitionKey, i64, Result<i64, String>),
     ProducerExpiration(Option<Duration>),
     Partitions(Vec<(Tag, PartitionResponse)>),
 }

@@ -16,6 +16,7 @@ use super::offsets::{read_log, read_offsets};
 use super::ownership::Permit;
 use super::partition::{Partition, Partitions};
 use super::response::{PartitionResponse, Response};
+use crate::domain::fill::FillStage;
 use crate::domain::partition::{Beginning, Cause, Event, Prefix, Trim};
 use crate::domain::state_topic::state::PartitionState;
 use crate::domain::types::{BrokerId, TopicPartition};
@@ -50,10 +51,14 @@ pub(crate) fn begin(partition: &mut Partition, cx: &Context, effects: &mut Effec
     let is_added = topic.is_some_and(|topic| topic.has_added(name.partition));
     let is_new = partition.recorded().is_new() && !is_added;
     let limit = cx.parts.config.fill.prefix_limit;
-    match partition
-        .state()
-        .beginning(cursor, partition.logs(), is_new)
-    {
+    let is_gap = partition.fill_stage() == FillStage::Prefix;
+    let beginning = match is_gap {
+        true => partition.state().beginning_in_gap(cursor, partition.logs()),
+        false => partition
+            .state()
+            .beginning(cursor, partition.logs(), is_new),
+    };
+    match beginning {
         // A prefix may be gone although the response to its removal was lost.
         Beginning::Record => partition.on(Event::Prefix(None), cx, effects),
         Beginning::Gap { end_offset } => {
@@ -64,7 +69,7 @@ pub(crate) fn begin(partition: &mut Partition, cx: &Context, effects: &mut Effec
         Beginning::Prefix {
             offsets,
             end_offset: start,
-        } if offsets > limit => {
+        } if !is_gap && offsets > limit => {
             let reason = format!(
                 "the source's log starts at offset {start}: truemirror would have to fill {offsets} offsets in front of it, more than \
                  mirror.fill.prefix_limit allows ({limit}); raise this limit, then run truemirror recover, or exclude the topic",
@@ -80,6 +85,9 @@ pub(crate) fn begin(partition: &mut Partition, cx: &Context, effects: &mut Effec
                     mirror = %cx.name, topic = %name.topic, partition = name.partition, offset = cursor, start = end_offset,
                     "filling the offsets in front of the source's log"
                 );
+            }
+            if is_gap && !is_new {
+                partition.widen_gap(cursor, end_offset, cx, effects);
             }
             let prefix = Prefix {
                 first_offset: cursor,
@@ -108,7 +116,10 @@ pub(crate) fn trim(
         };
         let recorded = partition.recorded().value().state;
         if let Some(broker) = partition.destination().broker().filter(|_| is_due)
-            && let Some(start) = partition.state().wanted_start(partition.logs(), recorded)
+            && let Some(start) = partition
+                .state()
+                .wanted_start(partition.logs(), recorded)
+                .or_else(|| partition.start_after_gap())
             && cx.ownership.holds(partition.name())
         {
             partition.on(Event::Trim(Trim::InFlight), cx, effects);

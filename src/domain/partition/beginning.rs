@@ -63,6 +63,15 @@ impl<T: TimePoint> State<T> {
         }
     }
 
+    /// Like [`State::beginning`], if the state topic says that a gap is filled as a prefix. No group reads the records in front of it.
+    pub(crate) fn beginning_in_gap(&self, cursor: i64, logs: &Logs) -> Beginning {
+        let mut state = self.clone();
+        if let Self::Aligning { unread, .. } = &mut state {
+            *unread = true;
+        }
+        state.beginning(cursor, logs, true)
+    }
+
     /// The offset at which the destination's log should start by now, if it starts lower. `recorded` is the state in the state topic.
     pub fn wanted_start(&self, logs: &Logs, recorded: PartitionState) -> Option<i64> {
         let (start, replicated) = (logs.destination_start?, logs.destination_high_watermark?);
@@ -145,6 +154,26 @@ mod tests {
             logs.compared(source, destination);
             let found = current.beginning(cursor, &logs, is_new);
             assert_eq!(found, next, "{current:?} {is_new} {cursor} {logs:?}");
+        }
+    }
+
+    #[test]
+    fn a_recorded_gap_is_a_prefix_until_it_is_trimmed() {
+        let prefix = |offsets| Beginning::Prefix {
+            offsets,
+            end_offset: 50,
+        };
+        // The cursor, the start of the destination's log, and what comes next.
+        for (cursor, start, next) in [
+            (20, 0, prefix(30)),
+            (20, 20, prefix(30)),
+            (50, 20, prefix(0)),
+            (50, 50, Beginning::Record),
+        ] {
+            let mut logs = Logs::default();
+            logs.compared(50, start);
+            let found = aligning(false, None).beginning_in_gap(cursor, &logs);
+            assert_eq!(found, next, "{cursor} {start}");
         }
     }
 

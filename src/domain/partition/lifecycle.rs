@@ -8,6 +8,7 @@ use super::stop::{Goal, Stop, StopInputs, Task, TimePoint};
 use super::waits::Trim;
 use crate::domain::failback::recreate::{OnDivergence, divergence};
 use crate::domain::failover::source_liveness;
+use crate::domain::fill::FillStage;
 use crate::domain::shard::PartitionWrite;
 use crate::domain::state_topic::state::{DesiredState, PartitionState};
 use crate::domain::state_topic::values::Divergence;
@@ -284,6 +285,12 @@ impl<T: TimePoint> Lifecycle<T> {
             State::Aligning {
                 prefix: Some(_), ..
             } => vec![Effect::Append],
+            // No record may follow the empty records of a gap before a trim has removed them.
+            State::Aligning { .. } if recorded.fill_stage == FillStage::Prefix => Vec::new(),
+            State::Copying { .. } if recorded.fill_stage == FillStage::Prefix => {
+                self.state = State::aligning();
+                vec![Effect::Restart]
+            }
             State::Aligning { .. } if recorded.state != PartitionState::Mirroring => {
                 vec![write(PartitionState::Mirroring)]
             }
@@ -502,6 +509,9 @@ impl<T: TimePoint> Lifecycle<T> {
                 Shortfall::Other(format!("the partition was FAILED: {}", failure.reason))
             }
             (None, PartitionState::LogTruncation) => Shortfall::NeverMirroring,
+            (None, _) if now.recorded.value().fill_stage == FillStage::Prefix => {
+                Shortfall::Other("the partition was filling a gap".to_owned())
+            }
             (None, _) => Shortfall::Other(format!("the partition was {before}")),
         };
         // STOPPING has replaced the record of an earlier owner's failure, which may have been a difference.
@@ -517,8 +527,11 @@ impl<T: TimePoint> Lifecycle<T> {
         let is_countable =
             before != PartitionState::Failed || knows_failure || self.differs_from.is_some();
         let is_aligned = now.machine.is_positioned() && now.is_held();
-        // Only a request during the stop shows that the source is gone.
-        self.state = self.state.stopping(before, is_aligned, true, now.time);
+        // Only a request during the stop shows that the source is gone. A log with visible fillers takes no further record.
+        let may_catch_up = now.recorded.value().fill_stage == FillStage::None;
+        self.state = self
+            .state
+            .stopping(before, is_aligned, may_catch_up, now.time);
         let mut effects = match self.state.copies() {
             true if now.machine.is_idle() => vec![Effect::CatchUp, self.renew(Effect::Restart)],
             true => vec![Effect::CatchUp, Effect::Copy, Effect::Append],

@@ -36,3 +36,61 @@ impl Draft<'_> {
         });
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::domain::shard::Shard;
+    use crate::domain::state_topic::values::TopicValue;
+
+    #[test]
+    fn only_the_end_of_the_fill_or_a_stop_removes_its_configs_from_the_record() {
+        let (mirror, topic): (Arc<str>, Arc<str>) = ("m".into(), "t".into());
+        let held = TopicValue {
+            restored_configs: vec![("retention.ms".into(), None)],
+            ..TopicValue::default()
+        };
+        let (id, own) = (
+            TopicId::default(),
+            Values::from([("segment.ms".into(), "7".into())]),
+        );
+        let shard = Shard::default();
+        let mut draft = Draft::new(&shard);
+        let restored = |draft: &Draft<'_>| {
+            let record = draft.topic(&mirror, &topic).unwrap();
+            record.restored_configs.clone()
+        };
+        draft.remember_topic(&mirror, &topic, held.clone());
+        let another = TopicId([1; 16]);
+        assert_eq!(
+            draft.record_fill_configs(&mirror, &topic, another, &own),
+            None
+        );
+        let all = draft
+            .record_fill_configs(&mirror, &topic, id, &own)
+            .unwrap();
+        assert!(all.contains(&("segment.ms".into(), Some("7".into()))));
+
+        // A hold and a round of configs can have read the record before the fill began.
+        draft.remember_topic(&mirror, &topic, held.clone());
+        assert_eq!(restored(&draft), all);
+        assert!(draft.renew_restored(&mirror, &topic, held.restored_configs.clone()));
+        assert_eq!(restored(&draft), all);
+
+        draft.forget_fill_configs(&mirror, &topic);
+        assert_eq!(restored(&draft), held.restored_configs);
+
+        assert!(
+            draft
+                .record_fill_configs(&mirror, &topic, id, &own)
+                .is_some()
+        );
+        let given_back = TopicValue {
+            last_round_made: true,
+            ..TopicValue::default()
+        };
+        draft.remember_topic(&mirror, &topic, given_back);
+        assert!(restored(&draft).is_empty());
+        assert_eq!(draft.record_fill_configs(&mirror, &topic, id, &own), None);
+    }
+}

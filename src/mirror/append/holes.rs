@@ -5,9 +5,11 @@ use std::sync::Arc;
 
 use tokio::time::Instant;
 
+use crate::domain::fill::CONTROL_STEP;
 use crate::domain::partition::Cause;
 use crate::mirror::context::Context;
 use crate::mirror::effects::Effects;
+use crate::mirror::gaps;
 use crate::mirror::memory::Memory;
 use crate::mirror::partition::{Partition, Queued};
 use crate::wire::empties::Empties;
@@ -19,12 +21,19 @@ pub(crate) fn fill(partition: &mut Partition, cx: &Context, effects: &mut Effect
     let Some(hole) = partition.queue().next_hole().filter(|_| may_fill) else {
         return false;
     };
+    if gaps::takes(partition, cx, effects) {
+        return false;
+    }
     // On its new lane, the machine must read the leader's log again.
     let is_first = partition.destination_mut().add_hole();
     // No comparison would find a filler in place of a record that the source has removed.
     let is_gap = Some(hole.first_offset) < partition.logs().source_start;
+    // The way for the rest of the hole is chosen again.
+    let end_offset = hole
+        .end_offset
+        .min(hole.first_offset.saturating_add(CONTROL_STEP));
     partition.drive(effects, |machine| {
-        machine.fill(hole.end_offset, is_first || is_gap)
+        machine.fill(end_offset, is_first || is_gap)
     });
     if partition.machine().is_filling() {
         partition.queue_mut().begin_hole(Instant::now());
@@ -45,6 +54,9 @@ pub(super) fn queue_prefix(
     else {
         return;
     };
+    if gaps::takes(partition, cx, effects) {
+        return;
+    }
     let (config, now_ms) = (partition.machine().config(), (cx.parts.wall_clock_ms)());
     let (depth, batch_bytes, queue) = (
         config.max_in_flight,

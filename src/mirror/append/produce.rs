@@ -17,7 +17,7 @@ use crate::kafka::append::classify;
 use crate::kafka::connection::{Connection, RequestError};
 use crate::mirror::context::Context;
 use crate::mirror::effects::Effects;
-use crate::mirror::keys::PartitionKey;
+use crate::mirror::keys::{LaneKey, PartitionKey};
 use crate::mirror::memory::Memory;
 use crate::mirror::partition::{Entry, Partition, Partitions};
 use crate::mirror::response::{BatchOutcome, Produced, Response, SentBatch};
@@ -30,6 +30,9 @@ use crate::wire::schema::RecordSlices;
 
 /// The maximum size of the records in one Produce request. A larger batch goes alone.
 pub(super) const REQUEST_BYTES: usize = 4 * 1024 * 1024;
+
+/// A request of the lane for fills takes no further batch above this many offsets. With its last batch it has at most twice as many.
+const FILL_OFFSETS: i64 = 200_000;
 
 /// The next work of a lane.
 #[derive(Debug, Default)]
@@ -55,6 +58,8 @@ pub(super) fn draft(
     let backlog_bytes = request_bytes.min(lane.back_off().request_bytes(cx));
     let (mut draft, mut again) = (Draft::default(), Vec::new());
     let right = cx.ownership.append_right();
+    // A broker checks every record, so the time of a fill follows its offsets, not its bytes.
+    let (is_for_fills, mut offsets) = (lane.key() == LaneKey::for_fills(broker), 0_i64);
     loop {
         let is_backlog = lane.listed().is_empty();
         let limit = if is_backlog {
@@ -64,7 +69,7 @@ pub(super) fn draft(
         };
         let drafted = draft.normal.bytes.saturating_add(draft.replicated.bytes);
         // The last quarter of a request is too small for a joined batch.
-        let has_room = drafted < limit - limit / 4;
+        let has_room = drafted < limit - limit / 4 && (!is_for_fills || offsets <= FILL_OFFSETS);
         let Some(key) = has_room.then(|| lane.pop()).flatten() else {
             break;
         };
@@ -110,6 +115,7 @@ pub(super) fn draft(
                     &mut draft.normal
                 };
                 request.add(partition, send, is_backlog);
+                offsets = offsets.saturating_add(span.end_offset.saturating_sub(span.first_offset));
                 partition.queue_mut().send();
                 again.extend(admitted(partition).map(|_| key));
             }

@@ -89,10 +89,14 @@ pub(super) fn take(
     partition.queue().reading().offset > offset
 }
 
-/// False if the partition was rewound or blocked since a request for `offset`, or if its machine reads the destination's log again.
+/// False if the partition was rewound or blocked since a request for `offset`, if its machine reads the destination's log again, or if
+/// it has begun to fill a gap as a prefix.
 fn reads_at(partition: &Partition, offset: i64) -> bool {
     let reading = partition.queue().reading();
-    partition.machine().is_positioned() && reading.offset == offset && reading.blocked().is_none()
+    partition.machine().is_positioned()
+        && reading.offset == offset
+        && reading.blocked().is_none()
+        && partition.state().prefix().is_none()
 }
 
 fn refused(

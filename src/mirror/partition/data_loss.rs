@@ -30,6 +30,31 @@ impl Partition {
             self.fail("gap", reason, Cause::Permanent, cx, effects);
             return false;
         }
+        self.note_gap(from, start, cx, effects);
+        // The epoch of removed records is not known. A leader that gets a wrong epoch responds that the logs diverge.
+        self.push_hole(start, LeaderEpoch::NONE);
+        effects.step(self.key(), Step::Append);
+        true
+    }
+
+    /// A gap is filled as a prefix from `cursor` up to `start`. The source may have removed more records since the gap was recorded.
+    pub(crate) fn widen_gap(
+        &mut self,
+        cursor: i64,
+        start: i64,
+        cx: &Context,
+        effects: &mut Effects,
+    ) {
+        let known = self.recorded.data_loss().gap;
+        let from = known.map_or(cursor, |(_, end)| end.max(cursor));
+        if from < start {
+            self.note_gap(from, start, cx, effects);
+        }
+    }
+
+    /// Counts, logs and records a gap.
+    fn note_gap(&mut self, from: i64, start: i64, cx: &Context, effects: &mut Effects) {
+        let last = start.saturating_sub(1);
         let offsets = u64::try_from(start.saturating_sub(from)).unwrap_or(0);
         // After a restart, the offsets of a gap that are not filled yet are counted again.
         self.metrics.gap_offsets.inc_by(offsets);
@@ -37,11 +62,7 @@ impl Partition {
             mirror = %cx.name, topic = %self.name.topic, partition = self.name.partition, from_offset = from, to_offset = last, offsets,
             "the source removed these offsets before they were copied; truemirror fills them and raises the log start of the copy"
         );
-        // The epoch of removed records is not known. A leader that gets a wrong epoch responds that the logs diverge.
-        self.push_hole(start, LeaderEpoch::NONE);
         self.record_loss(self.recorded.data_loss().with_gap(from, start), effects);
-        effects.step(self.key(), Step::Append);
-        true
     }
 
     /// If the copy has lagged for longer than the source keeps deletions, it may have records that the source has deleted.

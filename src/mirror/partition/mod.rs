@@ -4,6 +4,7 @@
 mod data_loss;
 mod destination_leader;
 mod fill;
+mod gap;
 mod history;
 mod lifecycle;
 mod queue;
@@ -18,6 +19,8 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use self::destination_leader::DestinationLeader;
+use self::gap::Gap;
+pub(crate) use self::gap::{OwnEnd, Reader};
 pub(crate) use self::queue::{Entry, Queue, Queued};
 pub(crate) use self::samples::Samples;
 use self::shortfall::LeftBehind;
@@ -32,6 +35,7 @@ use crate::domain::append::{
     AppendConfig, AppendMachine, Effect, PRODUCER_EXPIRATION, Send, Span, producer_id,
 };
 use crate::domain::failback::history::OwnRound;
+use crate::domain::fill::FillStage;
 use crate::domain::partition::{
     LateRequests, Lifecycle, Logs, Motion, Progress, Recorded, State, Trim, Undecided,
 };
@@ -70,6 +74,7 @@ pub(crate) struct Partition {
     up_to_date: UpToDate<Instant>,
     progress: Progress<Instant>,
     left_behind: Option<LeftBehind>,
+    gap: Gap,
     samples: Samples,
     metrics: PartitionMetrics,
 }
@@ -116,6 +121,7 @@ impl Partition {
             up_to_date: UpToDate::new(Instant::now()),
             progress: Progress::new(Instant::now()),
             left_behind: None,
+            gap: Gap::default(),
             samples: Samples::default(),
             metrics,
         }
@@ -200,6 +206,12 @@ impl Partition {
     }
 
     pub(crate) fn lane(&self, cx: &Context) -> Option<LaneKey> {
+        let stage = self.recorded.value().fill_stage;
+        if self.state().prefix().is_some()
+            || matches!(stage, FillStage::Filling | FillStage::Closing)
+        {
+            return self.destination.broker().map(LaneKey::for_fills);
+        }
         self.destination
             .lane(cx.parts.config.append.acks, self.name.partition)
     }
@@ -226,6 +238,14 @@ impl Partition {
 
     pub(crate) fn source_ends_at(&self) -> Option<i64> {
         self.source_ends_at
+    }
+
+    pub(crate) fn gap(&self) -> &Gap {
+        &self.gap
+    }
+
+    pub(crate) fn gap_mut(&mut self) -> &mut Gap {
+        &mut self.gap
     }
 
     pub(crate) fn samples(&self) -> &Samples {
@@ -402,6 +422,11 @@ impl Partition {
     /// The state that operators see.
     pub(crate) fn shown_state(&self) -> PartitionState {
         match self.state().state(self.recorded.value().state) {
+            PartitionState::Mirroring | PartitionState::EpochFencing
+                if self.recorded.value().fill_stage == FillStage::Prefix =>
+            {
+                PartitionState::LogTruncation
+            }
             PartitionState::Stopped if self.is_only_denied() => PartitionState::Stopping,
             state => state,
         }

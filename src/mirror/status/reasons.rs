@@ -97,6 +97,7 @@ fn waits_for(partition: &Partition, now: Instant, cx: &Context) -> Option<String
         .failure()
         .map(|failure| failure.reason.clone());
     failure
+        .or_else(|| partition.gap_reason(now))
         .or_else(|| filling(partition, now))
         .or_else(|| match partition.shown_state() {
             PartitionState::Unknown => Some(

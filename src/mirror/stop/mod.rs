@@ -15,6 +15,7 @@ use super::keys::Tag;
 use super::offsets::{NoEnds, READ_TIMEOUT};
 use super::partition::{Partition, Partitions};
 use super::response::Response;
+use crate::domain::fill::FillStage;
 use crate::domain::partition::{Cause, Event, Shortfall, SourceEnds, Stop, StopInputs};
 use crate::domain::state_topic::state::PartitionState;
 use crate::domain::topics::desired::{TopicIdentity, sight};
@@ -91,6 +92,7 @@ pub(super) fn inputs(
         is_same_topic: sight(partition.destination_topic_id(), Some(found), 0)
             == TopicIdentity::Same,
         may_write: partition.recorded().is_settled_at(PartitionState::Stopping)
+            && partition.fill_stage() == FillStage::None
             && !partition
                 .lifecycle()
                 .desired()

@@ -1,0 +1,244 @@
+//! Fills a large gap like a prefix while no group reads the topic: with empty records, which a trim removes. Must not append or trim.
+//!
+//! The stage [`FillStage::Prefix`] is recorded before the first empty record. The partition then compares both logs again, and fills the
+//! prefix that it finds, as any later owner would. The stage is removed after the trim, before the first record or STOPPED.
+
+use std::ops::Range;
+use std::time::Duration;
+
+use tokio::time::Instant;
+use tracing::{debug, warn};
+
+use super::context::Context;
+use super::effects::{Effects, Step};
+use super::keys::PartitionKey;
+use super::partition::{OwnEnd, Partition, Partitions, Reader};
+use super::response::Response;
+use crate::domain::append::{self, is_of_truemirror};
+use crate::domain::fill::{FillStage, Way};
+use crate::domain::partition::{State, Trim};
+use crate::domain::state_topic::state::PartitionState;
+use crate::domain::topics::desired::{TopicIdentity, sight};
+use crate::domain::types::{BrokerId, TopicId, TopicPartition};
+use crate::kafka::cluster::Cluster;
+use crate::kafka::readers::{Readers, reading_groups};
+use crate::kafka::replica::Replica;
+
+/// Reads the groups of the destination, once for all partitions that have a gap.
+#[derive(Debug, Default)]
+pub(super) struct Gaps {
+    is_reading: bool,
+}
+
+impl Gaps {
+    pub(super) fn read_groups(&mut self, cx: &Context, effects: &mut Effects) {
+        if !std::mem::replace(&mut self.is_reading, true) {
+            let (cluster, timeout) = cx.destination();
+            effects.send(async move { Response::Readers(reading_groups(&cluster, timeout).await) });
+        }
+    }
+
+    pub(super) fn groups_read(
+        &mut self,
+        found: &Result<Readers, String>,
+        partitions: &mut Partitions,
+        effects: &mut Effects,
+    ) {
+        self.is_reading = false;
+        let concerned = partitions
+            .sorted()
+            .filter(|one| one.is_at_gap() || one.gap().reader().is_some());
+        let (keys, now): (Vec<_>, _) = (concerned.map(Partition::key).collect(), Instant::now());
+        partitions.each(&keys, |partition| {
+            let reader = partition.is_at_gap().then(|| match found {
+                Ok(readers) => readers
+                    .get(&partition.name().topic)
+                    .map_or(Reader::Nobody, |group| Reader::Group(group.to_string())),
+                Err(error) => Reader::Unknown(error.clone()),
+            });
+            let was_read = partition.gap().reader().is_some_and(is_reading);
+            if was_read && reader == Some(Reader::Nobody) && is_mirroring(partition) {
+                // The partitions of a broker share one request for control records, so the rest of a step can take minutes.
+                partition.drive(effects, |machine| {
+                    machine.end_fill();
+                    append::Effect::None
+                });
+            }
+            partition.gap_mut().set_reader(reader, now);
+            effects.step(partition.key(), Step::Append);
+        });
+    }
+}
+
+fn is_reading(reader: &Reader) -> bool {
+    *reader != Reader::Nobody
+}
+
+fn is_mirroring(partition: &Partition) -> bool {
+    matches!(partition.state(), State::Copying { .. })
+        && partition.recorded().value().state == PartitionState::Mirroring
+}
+
+/// Repeats the request about a group that keeps a gap slow.
+pub(super) fn tick(partition: &Partition, now: Instant, effects: &mut Effects) {
+    let gap = partition.gap();
+    if gap.reader().is_some_and(is_reading) && gap.is_outdated(now) {
+        effects.step(partition.key(), Step::ReadGroups);
+    }
+}
+
+/// True if no control record or empty record may go out now. The next tick asks again.
+pub(crate) fn takes(partition: &mut Partition, cx: &Context, effects: &mut Effects) -> bool {
+    let (key, stage) = (partition.key(), partition.fill_stage());
+    if partition.state().prefix().is_some() {
+        // The source's start may have risen, and the wider gap is recorded first.
+        return stage == FillStage::Prefix && partition.recorded().may_lack_gap();
+    }
+    if stage == FillStage::Prefix {
+        effects.step(key, Step::Copy);
+        return true;
+    }
+    if stage != FillStage::None
+        || !is_mirroring(partition)
+        || !partition.is_at_gap()
+        || partition.way(cx) != Some(Way::Bulk)
+    {
+        return false;
+    }
+    // The stage may be on its way.
+    if !partition.recorded().is_settled() {
+        return true;
+    }
+    let gap = partition.gap();
+    match gap.reader() {
+        Some(reader) if is_reading(reader) => return false,
+        Some(_) if !gap.is_outdated(Instant::now()) => {}
+        Some(_) | None => {
+            effects.step(key, Step::ReadGroups);
+            return true;
+        }
+    }
+    // The trim of the records in front of the gap shows that the destination will let us remove the empty records.
+    let (state, recorded) = (partition.state(), PartitionState::Mirroring);
+    let is_trimmed = state.wanted_start(partition.logs(), recorded).is_none();
+    match state.trim() {
+        Trim::Refused { .. } => return false,
+        Trim::InFlight => {}
+        Trim::Idle if is_trimmed => partition.write_fill_stage(FillStage::Prefix, cx, effects),
+        Trim::Idle => effects.step(key, Step::Trim),
+    }
+    true
+}
+
+/// Removes the stage of a partition whose log starts where the source's log starts.
+pub(super) fn finish(partition: &mut Partition, cx: &Context, effects: &mut Effects) {
+    if partition.fill_stage() != FillStage::Prefix
+        || !matches!(partition.state(), State::Aligning { prefix: None, .. })
+        || partition.machine().cursor().is_none()
+    {
+        return;
+    }
+    let logs = partition.logs();
+    if logs.destination_start >= logs.source_start {
+        partition.write_fill_stage(FillStage::None, cx, effects);
+    } else {
+        effects.step(partition.key(), Step::Begin);
+    }
+}
+
+// ---- a stop in the middle of a gap
+
+/// Takes the next step of a stop towards a log without empty records. Needs no source.
+pub(super) fn advance_stop(partition: &mut Partition, cx: &Context, effects: &mut Effects) {
+    let Some(end) = partition.stopped_in_gap() else {
+        return;
+    };
+    let name = partition.name().clone();
+    let record = cx.parts.states.model().topic(&cx.name, &name.topic);
+    let mirrored = record.unwrap_or_default().destination_topic_id;
+    let topic_id = cx.parts.destination.leaders().topic_id(&name.topic);
+    if sight(mirrored, Some(topic_id), 0) != TopicIdentity::Same {
+        // The empty records are gone with their topic.
+        partition.gap_mut().set_own_end(OwnEnd::Unread);
+        return partition.write_fill_stage(FillStage::None, cx, effects);
+    }
+    match (partition.gap().own_end(), partition.destination().broker()) {
+        (OwnEnd::Found { log_end, .. }, _) if log_end == end => {
+            if partition.start_after_gap().is_none() {
+                partition.write_fill_stage(FillStage::None, cx, effects);
+            }
+        }
+        (OwnEnd::Reading, _) | (_, None) => {}
+        (_, Some(broker)) => {
+            partition.gap_mut().set_own_end(OwnEnd::Reading);
+            let range = partition.recorded().value().adopted_below.max(0)..end;
+            let (key, (cluster, timeout)) = (partition.key(), cx.destination());
+            effects.send(async move {
+                let found = own_end(&cluster, &name, topic_id, broker, range, timeout).await;
+                Response::OwnEnd(key, end, found)
+            });
+        }
+    }
+}
+
+/// The offset of the first batch of another producer, or the end of the range. Clients may have failed over while no process ran, and
+/// the trim must not remove their records.
+async fn own_end(
+    cluster: &Cluster,
+    partition: &TopicPartition,
+    topic_id: TopicId,
+    broker: BrokerId,
+    range: Range<i64>,
+    timeout: Duration,
+) -> Result<i64, String> {
+    let replica = Replica {
+        cluster,
+        partition,
+        topic_id,
+        broker,
+        timeout,
+    };
+    let mut position = range.start;
+    while position < range.end {
+        let (batches, next) = replica.read(position).await?;
+        let mut headers = batches.iter().map(|batch| batch.header);
+        if let Some(foreign) = headers.find(|header| !is_of_truemirror(header.producer_id)) {
+            return Ok(foreign.base_offset.min(range.end));
+        }
+        position = next;
+    }
+    Ok(range.end)
+}
+
+pub(super) fn own_end_read(
+    partitions: &mut Partitions,
+    (key, log_end): (PartitionKey, i64),
+    found: Result<i64, String>,
+    cx: &Context,
+    effects: &mut Effects,
+) {
+    let Some(partition) = partitions.get_mut(key) else {
+        return;
+    };
+    let name = partition.name();
+    let own_end = match found {
+        Ok(offset) => {
+            if offset < log_end {
+                warn!(
+                    mirror = %cx.name, topic = %name.topic, partition = name.partition, offset,
+                    "another producer has written to the copy while truemirror filled a gap: the stop keeps the log from this offset on, \
+                     and consumers may see empty records there"
+                );
+            }
+            effects.steps(key, [Step::Trim, Step::Advance]);
+            OwnEnd::Found { log_end, offset }
+        }
+        // The next tick reads again.
+        Err(error) => {
+            debug!(mirror = %cx.name, topic = %name.topic, partition = name.partition, error, "the empty records of a gap are read later");
+            cx.parts.destination.request_refresh();
+            OwnEnd::Unread
+        }
+    };
+    partition.gap_mut().set_own_end(own_end);
+}

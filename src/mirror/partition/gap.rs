@@ -1,0 +1,135 @@
+//! What a partition knows about its gap: whether a group reads the topic, and which empty records a stop removes. Must not send a request.
+
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use super::Partition;
+use crate::domain::fill::{FillStage, Kind, progress};
+use crate::domain::partition::{Stop, Trim};
+
+/// A response about the groups of the destination counts for this long.
+const READERS_LAST: Duration = Duration::from_secs(10);
+
+const REFUSED: &str = "the destination refuses DeleteRecords";
+
+/// Whether a group reads the topic at the destination.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Reader {
+    Nobody,
+    Group(String),
+    /// The groups cannot be read, for this reason. That counts as reading.
+    Unknown(String),
+}
+
+/// The search of a stop for the end of truemirror's own batches.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum OwnEnd {
+    #[default]
+    Unread,
+    Reading,
+    /// In a log that ended at `log_end`, all batches below `offset` are ours.
+    Found {
+        log_end: i64,
+        offset: i64,
+    },
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Gap {
+    /// The last response, and its time.
+    reader: Option<Box<(Reader, Instant)>>,
+    own_end: OwnEnd,
+}
+
+impl Gap {
+    /// The last response, however old.
+    pub(crate) fn reader(&self) -> Option<&Reader> {
+        self.reader.as_deref().map(|(reader, _)| reader)
+    }
+
+    pub(crate) fn set_reader(&mut self, reader: Option<Reader>, now: Instant) {
+        self.reader = reader.map(|reader| Box::new((reader, now)));
+    }
+
+    /// True if the last response is too old.
+    pub(crate) fn is_outdated(&self, now: Instant) -> bool {
+        let known = self.reader.as_deref();
+        known.is_some_and(|(_, at)| now.saturating_duration_since(*at) >= READERS_LAST)
+    }
+
+    pub(crate) fn own_end(&self) -> OwnEnd {
+        self.own_end
+    }
+
+    pub(crate) fn set_own_end(&mut self, own_end: OwnEnd) {
+        self.own_end = own_end;
+    }
+}
+
+impl Partition {
+    /// True if the next offsets to append are a gap.
+    pub(crate) fn is_at_gap(&self) -> bool {
+        self.stretch().is_some_and(|next| next.kind == Kind::Gap)
+    }
+
+    /// The end of the log, if only the empty records of a gap keep a stop from writing STOPPED.
+    pub(crate) fn stopped_in_gap(&self) -> Option<i64> {
+        match self.state().stop()? {
+            Stop::End { end } if self.fill_stage() == FillStage::Prefix => Some(*end),
+            _ => None,
+        }
+    }
+
+    /// The start that such a stop gives the destination's log, if the log starts lower.
+    pub(crate) fn start_after_gap(&self) -> Option<i64> {
+        let OwnEnd::Found { log_end, offset } = self.gap.own_end else {
+            return None;
+        };
+        let is_due = self.stopped_in_gap() == Some(log_end)
+            && self.logs.destination_start.unwrap_or(0) < offset;
+        is_due.then_some(offset)
+    }
+
+    /// Why a gap is slow, or keeps a stop waiting.
+    pub(crate) fn gap_reason(&self, now: Instant) -> Option<String> {
+        let is_refused = matches!(self.state().trim(), Trim::Refused { .. });
+        if self.stopped_in_gap().is_some() {
+            return Some(match is_refused {
+                true => format!(
+                    "cannot remove the empty records of a gap, because {REFUSED}; grant Delete on the topic"
+                ),
+                false => "removes the empty records of a gap".to_owned(),
+            });
+        }
+        let reader = self.gap.reader().filter(|_| self.is_at_gap())?;
+        let (cause, remedy) = match reader {
+            Reader::Group(group) => (
+                format!("group {group} reads the topic at the destination"),
+                "stop its consumers",
+            ),
+            Reader::Unknown(error) => (
+                format!("a group may read the topic at the destination ({error})"),
+                "let truemirror describe all groups and stop the consumers",
+            ),
+            Reader::Nobody if is_refused => (REFUSED.to_owned(), "grant Delete on the topic"),
+            Reader::Nobody => {
+                let waits = "waits for the destination to remove the records in front of a gap";
+                return (self.state().trim() == Trim::InFlight).then(|| waits.to_owned());
+            }
+        };
+        let hole = self.queue.next_hole()?;
+        let (first, since) = hole.begun.unwrap_or((hole.first_offset, now));
+        let filling = progress(
+            "filling offsets without records",
+            first,
+            self.machine.acknowledged_end(),
+            hole.end_offset,
+            now.saturating_duration_since(since),
+        );
+        Some(format!(
+            "{filling}; this gap takes control records, which are slow, because {cause}; to fill it faster, {remedy}, or set \
+             mirror.fill.method = \"takeover\""
+        ))
+    }
+}
