@@ -1,13 +1,16 @@
-//! Tests the steps of a takeover against a model of a cluster, over many random schedules. No replica may lose a record below the cut, the
-//! real brokers must get the partition back, and all logs must end at the cut.
+//! Tests the steps of a takeover against a model of a cluster, over many random schedules. The real brokers must get the partition back.
+//! In a cut, no replica may lose a record below the cut, and all logs must end there. In jumps and served logs, each replica must be a
+//! prefix of the source at every moment, and get all of it in the end.
 //!
 //! The model has a controller with pending reassignments, fencing and elections, metadata that comes late, lost answers, slow followers with
-//! Kafka's rule of truncation, a process that is killed at any step and starts again, and a real broker that dies.
+//! Kafka's rules of truncation, a process that is killed at any step and starts again, and a real broker that dies.
 
 #![cfg(test)]
 #![expect(clippy::as_conversions, reason = "test code over small numbers")]
 
 use std::collections::VecDeque;
+use std::fmt::Debug;
+use std::ops::Range;
 
 use super::*;
 use crate::domain::rng::Rng;
@@ -15,14 +18,23 @@ use crate::domain::types::{BrokerId, LeaderEpoch};
 
 const US: BrokerId = BrokerId(9);
 const REAL: [BrokerId; 3] = [BrokerId(1), BrokerId(2), BrokerId(3)];
-const SCHEDULES: u64 = 3_000;
-/// Steps with faults, then steps in which everything ends well.
+/// Steps with faults. In the later steps everything ends well.
 const STORMY: u32 = 150;
-const CALM: u32 = 600;
 /// The controller fences a silent broker after so many steps.
 const SESSION: u32 = 40;
 /// The records of each log carry the epochs in which they were written.
 const LOG: [i32; 10] = [0, 0, 0, 1, 1, 1, 1, 4, 4, 4];
+/// The batches of a source with holes. Its retention has removed those below `START`.
+const BATCHES: [Range<i64>; 6] = [
+    0..5,
+    5..10,
+    1_000..1_010,
+    1_500..1_501,
+    4_000..4_003,
+    9_000..9_001,
+];
+const START: i64 = 1_000;
+const END: i64 = 9_001;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct View {
@@ -139,22 +151,31 @@ struct Pending {
 #[derive(Debug)]
 struct Process {
     is_fenced: bool,
-    log: Option<CutLog>,
     returns: bool,
 }
 
-struct World {
-    rng: Rng,
-    controller: Controller,
-    /// Older views, which brokers may still show.
-    shown: VecDeque<View>,
-    /// The epochs of the records of each real broker.
-    logs: [Vec<i32>; 3],
-    process: Option<Process>,
-    /// Since when nobody has sent our heartbeats.
-    silent: u32,
-    cut: usize,
-    story: Vec<String>,
+/// The logs of the real brokers, and the log of the process.
+trait Change: Debug {
+    fn new(rng: &mut Rng) -> Self;
+    /// Opens the log of the process. False if a takeover cannot begin yet.
+    fn begin(&mut self, followed: LeaderEpoch) -> bool;
+    /// True if the process can give the partition back.
+    fn has_ended(&self) -> bool;
+    fn close(&mut self);
+    /// The process is killed.
+    fn forget(&mut self);
+    /// A broker catches up with a real leader.
+    fn copy(&mut self, id: BrokerId, leader: BrokerId);
+    /// A broker fetches from the process. Returns the response in words, unless it is lost.
+    fn fetch(&mut self, id: BrokerId, leader_epoch: LeaderEpoch, rng: &mut Rng) -> Option<String>;
+    /// Must be true at every moment.
+    fn is_safe(&self) -> bool;
+    /// Must be true in the end.
+    fn is_complete(&self) -> bool;
+}
+
+fn index(id: BrokerId) -> usize {
+    REAL.iter().position(|one| *one == id).unwrap()
 }
 
 /// Kafka's `LeaderEpochFileCache.endOffsetFor`.
@@ -168,15 +189,257 @@ fn end_of(log: &[i32], epoch: i32) -> Option<(i32, usize)> {
     Some((floor, end))
 }
 
-impl World {
+#[derive(Debug)]
+struct Cutting {
+    /// The epochs of the records of each real broker.
+    logs: [Vec<i32>; 3],
+    cut: usize,
+    ours: Option<CutLog>,
+}
+
+impl Change for Cutting {
+    fn new(rng: &mut Rng) -> Self {
+        Self {
+            logs: [LOG.to_vec(), LOG.to_vec(), LOG.to_vec()],
+            cut: [0, 2, 3, 5, 7, 9][rng.index(6)],
+            ours: None,
+        }
+    }
+
+    fn begin(&mut self, followed: LeaderEpoch) -> bool {
+        let last = self.cut.checked_sub(1).map(|last| LeaderEpoch(LOG[last]));
+        self.ours = Some(CutLog::new(self.cut as i64, last, followed));
+        true
+    }
+
+    fn has_ended(&self) -> bool {
+        self.ours.as_ref().is_some_and(|log| log.is_cut_at(&REAL))
+    }
+
+    fn close(&mut self) {
+        self.ours.iter_mut().for_each(CutLog::close);
+    }
+
+    fn forget(&mut self) {
+        self.ours = None;
+    }
+
+    fn copy(&mut self, id: BrokerId, leader: BrokerId) {
+        self.logs[index(id)] = self.logs[index(leader)].to_vec();
+    }
+
+    fn fetch(&mut self, id: BrokerId, leader_epoch: LeaderEpoch, rng: &mut Rng) -> Option<String> {
+        let log = &mut self.logs[index(id)];
+        let requested = FollowerRequest {
+            leader_epoch,
+            offset: log.len() as i64,
+            last_epoch: log
+                .last()
+                .map_or(LeaderEpoch::NONE, |last| LeaderEpoch(*last)),
+        };
+        let response = self.ours.as_mut()?.answer(id, requested);
+        if rng.chance(20) {
+            return None;
+        }
+        if let FollowerResponse::Diverges { epoch, end } = response {
+            // `AbstractFetcherThread.getOffsetTruncationState`.
+            let end = usize::try_from(end).unwrap();
+            let end = match end_of(log, epoch.0) {
+                None => end,
+                Some((floor, ours)) if floor == epoch.0 => ours.min(end),
+                Some((_, ours)) => ours,
+            };
+            log.truncate(end);
+        }
+        Some(format!("{id} {requested:?}: {response:?}"))
+    }
+
+    fn is_safe(&self) -> bool {
+        self.logs.iter().all(|log| log.len() >= self.cut)
+    }
+
+    fn is_complete(&self) -> bool {
+        self.logs.iter().all(|log| log.len() == self.cut)
+    }
+}
+
+/// The log of a real broker. Like Kafka, it takes any later offset for the end of a hole.
+#[derive(Clone, Debug)]
+struct Replica {
+    start: i64,
+    batches: Vec<Range<i64>>,
+}
+
+impl Replica {
+    const fn empty_at(start: i64) -> Self {
+        let batches = Vec::new();
+        Self { start, batches }
+    }
+
+    fn end(&self) -> i64 {
+        self.batches.last().map_or(self.start, |last| last.end)
+    }
+
+    /// `AbstractFetcherThread.fetchOffsetAndTruncate`, with the offsets of the leader.
+    fn move_into(&mut self, start: i64, end: i64) {
+        if end < self.end() {
+            self.batches.retain(|batch| batch.end <= end);
+            self.start = self.start.min(end);
+        } else if start > self.end() {
+            *self = Self::empty_at(start);
+        }
+    }
+
+    /// Removed records stay only in a log that has nothing else.
+    fn is_prefix(&self) -> bool {
+        let (start, end) = (self.start, self.end());
+        let is_inside = |batch: &&Range<i64>| batch.start >= start && batch.end <= end;
+        (end < START || start == START) && self.batches.iter().eq(BATCHES.iter().filter(is_inside))
+    }
+}
+
+/// A jump to `START` if it is needed, then the batches behind it, each as a chunk.
+#[derive(Debug)]
+struct Serving {
+    replicas: [Replica; 3],
+    ours: Option<ServedLog<Range<i64>>>,
+    /// The end of the last chunk.
+    fed: i64,
+    /// The kills that have left unequal logs: in a jump, and with records.
+    kills: [u32; 2],
+}
+
+impl Serving {
+    fn ends(&self) -> [i64; 3] {
+        self.replicas.each_ref().map(Replica::end)
+    }
+}
+
+impl Change for Serving {
+    fn new(rng: &mut Rng) -> Self {
+        let old = Replica {
+            start: 0,
+            batches: BATCHES[..2].to_vec(),
+        };
+        let first = [old, Replica::empty_at(0), Replica::empty_at(START)][rng.index(3)].clone();
+        Self {
+            replicas: REAL.map(|_| first.clone()),
+            ours: None,
+            fed: 0,
+            kills: [0; 2],
+        }
+    }
+
+    fn begin(&mut self, followed: LeaderEpoch) -> bool {
+        let ends = self.ends();
+        if ends != [ends[0]; 3] {
+            return false;
+        }
+        let mut log = ServedLog::new(ends[0], &REAL, followed);
+        if ends[0] < START {
+            log.jump(START);
+        }
+        (self.ours, self.fed) = (Some(log), ends[0]);
+        true
+    }
+
+    fn has_ended(&self) -> bool {
+        let outcome = self.ours.as_ref().and_then(ServedLog::outcome);
+        outcome.is_some()
+    }
+
+    fn close(&mut self) {
+        if let Some(log) = &mut self.ours {
+            log.fail(Unserved::Withdrawn);
+        }
+    }
+
+    fn forget(&mut self) {
+        let ends = self.ends();
+        if self.ours.take().is_some() && ends != [ends[0]; 3] {
+            self.kills[usize::from(ends.iter().all(|end| *end >= START))] += 1;
+        }
+    }
+
+    fn copy(&mut self, id: BrokerId, leader: BrokerId) {
+        let theirs = self.replicas[index(leader)].clone();
+        let replica = &mut self.replicas[index(id)];
+        replica.move_into(theirs.start, theirs.end());
+        let end = replica.end();
+        let later = theirs.batches.into_iter().filter(|batch| batch.end > end);
+        replica.batches.extend(later);
+    }
+
+    fn fetch(&mut self, id: BrokerId, leader_epoch: LeaderEpoch, rng: &mut Rng) -> Option<String> {
+        let ends = self.ends();
+        let (log, replica) = (self.ours.as_mut()?, &mut self.replicas[index(id)]);
+        if log.demand() == Demand::Now(leader_epoch) {
+            match BATCHES.into_iter().find(|batch| batch.start >= self.fed) {
+                Some(batch) => {
+                    self.fed = batch.end;
+                    log.push(batch.clone(), batch);
+                }
+                None => log.end_feed(),
+            }
+        }
+        if rng.chance(1) {
+            log.finish(Unserved::Late);
+        }
+        let requested = FollowerRequest {
+            leader_epoch,
+            offset: replica.end(),
+            last_epoch: LeaderEpoch::NONE,
+        };
+        log.fetched(id, requested);
+        let response = log.answer(id, requested, rng.chance(90));
+        if response != Served::NotLeader {
+            let high_watermark = log.high_watermark();
+            assert!(ends.iter().all(|end| *end >= high_watermark), "{ends:?}");
+        }
+        if log.outcome() == Some(Ok(())) {
+            assert_eq!(ends, [log.high_watermark(); 3]);
+        }
+        if rng.chance(20) {
+            return None;
+        }
+        match (&response, log.start_for(id, leader_epoch)) {
+            (Served::Chunk(batch), _) => replica.batches.push(batch.clone()),
+            (Served::OutOfRange, Some(start)) => replica.move_into(start, start),
+            _ => {}
+        }
+        Some(format!("{id} {requested:?}: {response:?}"))
+    }
+
+    fn is_safe(&self) -> bool {
+        self.replicas.iter().all(Replica::is_prefix)
+    }
+
+    fn is_complete(&self) -> bool {
+        self.ends() == [END; 3]
+    }
+}
+
+struct World<C> {
+    rng: Rng,
+    controller: Controller,
+    /// Older views, which brokers may still show.
+    shown: VecDeque<View>,
+    change: C,
+    process: Option<Process>,
+    /// Since when nobody has sent our heartbeats.
+    silent: u32,
+    story: Vec<String>,
+}
+
+impl<C: Change> World<C> {
     fn new(seed: u64) -> Self {
         let view = View {
             replicas: REAL.to_vec(),
             isr: REAL.to_vec(),
         };
         let mut rng = Rng(seed * 2 + 1);
-        let cut = [0, 2, 3, 5, 7, 9][rng.below(6) as usize];
         Self {
+            change: C::new(&mut rng),
             rng,
             shown: VecDeque::from([view.clone()]),
             controller: Controller {
@@ -186,29 +449,35 @@ impl World {
                 epoch: 5,
                 away: vec![US],
             },
-            logs: [LOG.to_vec(), LOG.to_vec(), LOG.to_vec()],
             process: None,
             silent: SESSION,
-            cut,
             story: Vec::new(),
         }
     }
 
-    fn log(&self, id: BrokerId) -> &[i32] {
-        &self.logs[REAL.iter().position(|one| *one == id).unwrap()]
-    }
-
-    fn truncate(&mut self, id: BrokerId, end: usize) {
-        self.logs[REAL.iter().position(|one| *one == id).unwrap()].truncate(end);
-    }
-
-    fn is_cut(&self) -> bool {
-        self.logs.iter().all(|log| log.len() == self.cut)
+    /// Runs one schedule. It must settle within `calm` steps behind its faults.
+    fn run(seed: u64, calm: u32) -> C {
+        let mut world = Self::new(seed);
+        for _ in 0..STORMY {
+            world.tick(true);
+        }
+        let settles = (0..calm).any(|_| {
+            world.tick(false);
+            world.is_settled()
+        });
+        assert!(
+            settles,
+            "seed {seed}: {:?} {:?}\n{}",
+            world.controller,
+            world.change,
+            world.story.join("\n")
+        );
+        world.change
     }
 
     fn is_settled(&self) -> bool {
         let has_real_leader = self.controller.leader.is_some_and(|id| id != US);
-        self.is_cut() && has_real_leader && self.controller.view.replicas == REAL
+        self.change.is_complete() && has_real_leader && self.controller.view.replicas == REAL
     }
 
     /// The process looks at the cluster and takes one step.
@@ -216,7 +485,6 @@ impl World {
         let is_away = self.silent >= SESSION;
         let process = self.process.get_or_insert(Process {
             is_fenced: true,
-            log: None,
             returns: true,
         });
         let late = if stormy { self.rng.below(4) } else { 0 };
@@ -239,11 +507,8 @@ impl World {
                 self.controller.goes_away(US);
                 let is_whole = self.controller.view.isr.len() == 3;
                 // A new registration has to wait for the end of the old session.
-                if !self.logs.iter().all(|log| log.len() == self.cut) && is_away && is_whole {
-                    let last = self.cut.checked_sub(1).map(|last| LeaderEpoch(LOG[last]));
-                    let followed = LeaderEpoch(self.controller.epoch);
-                    process.log = Some(CutLog::new(self.cut as i64, last, followed));
-                    process.returns = false;
+                if !self.change.is_complete() && is_away && is_whole {
+                    process.returns = !self.change.begin(LeaderEpoch(self.controller.epoch));
                 }
             }
             Step::GiveUp(_) => process.returns = true,
@@ -272,15 +537,14 @@ impl World {
                 if first == Some(US) && controller.view.isr.contains(&US) {
                     controller.leads(Some(US));
                 }
-                let log = process.log.as_ref();
-                process.returns = log.is_some_and(|log| log.is_cut_at(&REAL));
+                process.returns = self.change.has_ended();
             }
             Step::Return(real) => {
-                process.log.iter_mut().for_each(CutLog::close);
+                self.change.close();
                 self.controller.assign(real);
             }
             Step::Cancel(real) => {
-                process.log.iter_mut().for_each(CutLog::close);
+                self.change.close();
                 if !self.controller.cancel() {
                     self.controller.assign(real);
                 }
@@ -303,44 +567,17 @@ impl World {
         if self.controller.away.contains(&id) || self.controller.leader == Some(id) {
             return;
         }
-        let log = self.log(id).to_vec();
-        let Some(leader) = self.controller.leader else {
-            return;
-        };
-        if leader != US {
-            let theirs = self.log(leader).to_vec();
-            self.logs[REAL.iter().position(|one| *one == id).unwrap()] = theirs;
-            self.controller.in_sync(id);
-            return;
-        }
-        let Some(served) = self
-            .process
-            .as_mut()
-            .and_then(|process| process.log.as_mut())
-        else {
-            return;
-        };
-        let requested = FollowerRequest {
-            leader_epoch: LeaderEpoch(self.controller.epoch),
-            offset: log.len() as i64,
-            last_epoch: log
-                .last()
-                .map_or(LeaderEpoch::NONE, |last| LeaderEpoch(*last)),
-        };
-        let response = served.answer(id, requested);
-        if self.rng.chance(20) {
-            return;
-        }
-        self.story.push(format!("{id} {requested:?}: {response:?}"));
-        if let FollowerResponse::Diverges { epoch, end } = response {
-            // `AbstractFetcherThread.getOffsetTruncationState`.
-            let end = usize::try_from(end).unwrap();
-            let end = match end_of(&log, epoch.0) {
-                None => end,
-                Some((floor, ours)) if floor == epoch.0 => ours.min(end),
-                Some((_, ours)) => ours,
-            };
-            self.truncate(id, end.min(log.len()));
+        match self.controller.leader {
+            None => {}
+            Some(US) => {
+                let epoch = LeaderEpoch(self.controller.epoch);
+                self.story
+                    .extend(self.change.fetch(id, epoch, &mut self.rng));
+            }
+            Some(leader) => {
+                self.change.copy(id, leader);
+                self.controller.in_sync(id);
+            }
         }
     }
 
@@ -378,6 +615,7 @@ impl World {
                     None if self.rng.chance(40) => {
                         self.story.push("truemirror is killed".to_owned());
                         self.process = None;
+                        self.change.forget();
                     }
                     None => {}
                 }
@@ -391,9 +629,12 @@ impl World {
         }
         self.shown.push_front(self.controller.view.clone());
         self.shown.truncate(4);
-        for log in &self.logs {
-            assert!(log.len() >= self.cut, "{}", self.story.join("\n"));
-        }
+        assert!(
+            self.change.is_safe(),
+            "{:?}\n{}",
+            self.change,
+            self.story.join("\n")
+        );
         let isr = &self.controller.view.isr;
         assert!(isr != &[US], "{}", self.story.join("\n"));
     }
@@ -401,22 +642,21 @@ impl World {
 
 #[test]
 fn every_takeover_ends_with_the_real_brokers_and_nothing_else_is_lost() {
-    for seed in 0..SCHEDULES {
-        let mut world = World::new(seed);
-        for _ in 0..STORMY {
-            world.tick(true);
-        }
-        let settles = (0..CALM).any(|_| {
-            world.tick(false);
-            world.is_settled()
-        });
-        assert!(
-            settles,
-            "seed {seed}, cut at {}: {:?} {:?}\n{}",
-            world.cut,
-            world.controller,
-            world.logs,
-            world.story.join("\n")
-        );
+    for seed in 0..3_000 {
+        World::<Cutting>::run(seed, 600);
     }
+}
+
+#[test]
+fn every_replica_is_a_prefix_of_the_source_after_kills_in_jumps_and_served_logs() {
+    let (mut in_jumps, mut with_records) = (0, 0);
+    for seed in 0..1_500 {
+        let Serving { kills, .. } = World::<Serving>::run(seed, 5_000);
+        in_jumps += kills[0];
+        with_records += kills[1];
+    }
+    assert!(
+        in_jumps > 0 && with_records > 0,
+        "{in_jumps} {with_records}"
+    );
 }
