@@ -69,6 +69,8 @@
 //! | A key of `client.properties` | `config/client_properties.rs`; `security/store.rs` opens JKS and PKCS12 |
 //! | The writer of each offset, and the end of an earlier mirror | `domain/failback/history.rs`; `coordinator/earlier.rs` reads both state topics |
 //! | Whose turn it is in a pair of mirrors | `domain/failback/turns.rs`; `coordinator/turns.rs` claims and starts |
+//! | The brokers get a jump or batches with holes from truemirror | `domain/takeover/served_log.rs` decides; `takeover/serve.rs` checks the logs, `takeover/logs.rs` responds |
+//! | The partitions of a killed process go back to their brokers | `takeover/strays.rs` finds them, `takeover/group.rs` takes the steps |
 //! | An existing topic continues | `verify/alignment.rs` |
 //! | The records that `on_divergence` would remove, and the rights for every later step | `removal` |
 //! | The write fence of a switch | `sync/write_fence.rs`; `sync/topics/hand_over.rs` takes it over on the way back |
@@ -100,7 +102,7 @@
 //! | [`rescue`] | saves the records that only the destination has, before their log is deleted | [`domain`], [`kafka`], [`wire`] |
 //! | [`coordinator`] | the state topic: who decides, and what it says | [`domain`], [`kafka`], [`metrics`], [`wire`] |
 //! | [`server`] | the listener for other processes and operators | [`config`], [`coordinator`], [`domain`], [`metrics`], [`security`], [`wire`] |
-//! | [`takeover`] | removes the end of logs at the destination, as a broker for a moment | [`config`], [`domain`], [`kafka`], [`security`], [`wire`] |
+//! | [`takeover`] | as a broker for a moment: removes the end of logs at the destination, starts them later, or adds batches with holes | [`config`], [`domain`], [`kafka`], [`security`], [`wire`] |
 //! | [`verify`] | compares two clusters as their consumers see them | [`domain`], [`kafka`], [`wire`] |
 //! | [`kafka`] | the client: connections, logins, leaders, requests | [`config`], [`domain`], [`security`], [`wire`] |
 //! | [`security`] | secrets, certificates and users in files that change; TLS | [`config`], [`domain`], [`wire`] |
@@ -148,7 +150,7 @@
 //!
 //! - **Simulations test the decisions.** `domain/append/model.rs` has one broker partition and finds faults of the append algorithm.
 //!   `mirror/simulation` has up to three partitions with elections, frozen brokers and frozen processes. `journey` has whole processes, commands and applications,
-//!   through failovers and ways back. `domain/takeover/model.rs` has the replicas of a truncation.
+//!   through failovers and ways back. `domain/takeover/model.rs` has the replicas of a truncation, a jump and a served log.
 //! - **Sequence and log end are read under one leader epoch.** An election can remove the tail of a log, and a late request can grow it again:
 //!   an old sequence then fits by chance.
 //! - **The first batch after a resume goes alone.** A late request can slip in between the two reads, and the broker can take our batch for a

@@ -254,9 +254,11 @@ impl Takeover {
         if parts.is_empty() {
             return Ok(());
         }
+        let first = parts.first().map(|part| part.partition.to_string());
         warn!(
             broker = self.broker_id().0,
             partitions = parts.len(),
+            first,
             "an earlier process has left partitions behind: truemirror gives them back to their brokers"
         );
         self.group(parts, None).run().await
