@@ -60,6 +60,7 @@
 //! | A switch proves that the copy is complete | `domain/failover/switch.rs`; `sync/switch` does its steps, `domain/shard/switches.rs` records them |
 //! | A gap is filled like a prefix | `mirror/gaps.rs`; `kafka/readers.rs` finds the groups that read the topic |
 //! | The topic configs of a bulk fill | `domain/topics/cleaning.rs`; `sync/fill_configs.rs` sets them, `kafka/cleaner.rs` observes the brokers |
+//! | A partition leaves out offsets in a turn as a broker | `mirror/turns` gathers the partitions, `feed.rs` reads the source, `chunks.rs` makes the bytes; `mirror/partition/turn.rs` holds the partition still; `domain/partition/turn_failures.rs` pauses its turns |
 //! | A topic is created | `sync/topics/create.rs` |
 //! | A group offset is committed | `sync/groups/commit.rs`; `sync/groups/inherited.rs` moves groups back after a truncation |
 //! | The commits at the destination that are truemirror's own | `domain/groups/own_commits.rs` |
@@ -96,7 +97,7 @@
 //! | [`app`] | builds, starts and stops the parts | everything below but [`cli`] and [`verify`] |
 //! | [`cli`] | the commands, one file or directory for each; `survey` reads both clusters for `check`, `plan` and `init` | [`config`], [`coordinator`] (reads the state topic), [`domain`], [`kafka`], `removal`, [`security`], [`takeover`], [`verify`], [`wire`] |
 //! | [`http`] | metrics, health, status, the status page; changes nothing | [`config`], [`domain`], [`metrics`], [`security`], [`wire`] |
-//! | [`mirror`] | the data path of one mirror | [`config`], [`coordinator`], [`domain`], [`kafka`], [`metrics`], [`verify`], [`wire`] |
+//! | [`mirror`] | the data path of one mirror | [`config`], [`coordinator`], [`domain`], [`kafka`], [`metrics`], [`takeover`], [`verify`], [`wire`] |
 //! | [`sync`] | topics, partitions, configs, groups, ACLs, quotas | [`config`], [`coordinator`], [`domain`], [`kafka`], [`metrics`], `removal`, [`rescue`], [`takeover`], [`verify`], [`wire`] |
 //! | `removal` | which records `on_divergence` would remove, and whether every later step is allowed; changes nothing | [`config`], [`domain`], [`kafka`], [`rescue`], [`takeover`], [`verify`], [`wire`] |
 //! | [`rescue`] | saves the records that only the destination has, before their log is deleted | [`domain`], [`kafka`], [`wire`] |
@@ -142,6 +143,7 @@
 //! | fence | a control record with a raised producer epoch, after which brokers refuse late requests; the first filler is one, and most stops need none |
 //! | write fence | the ACL of `switch --fence`, which denies Write on a source topic |
 //! | pair, turn | two mirrors in opposite directions; the time in which one of them copies a topic |
+//! | turn as a broker | one registration of truemirror at the destination, in which it leads partitions to leave out offsets |
 //! | foreign writer | another program that writes to a mirrored topic at the destination |
 //!
 //! # Pitfalls

@@ -67,6 +67,8 @@ pub(super) struct Mirrors {
     work: watch::Sender<Arc<[MirrorWork]>>,
     /// Memory limit of each mirror.
     memory_share: Arc<AtomicUsize>,
+    /// The takeover of the first mirror. All mirrors share its turn, because the process has one broker id and one port.
+    takeover: Option<Takeover>,
 }
 
 struct Running {
@@ -86,6 +88,7 @@ impl Mirrors {
     ) -> Result<Self, AppError> {
         let mut mirrors = Self {
             memory_share: Arc::new(share(&config).into()),
+            takeover: None,
             running: BTreeMap::new(),
             earlier: BTreeMap::new(),
             tasks: JoinSet::new(),
@@ -347,6 +350,10 @@ impl Mirrors {
         };
         let takeover = config.destination.takeover.as_ref();
         let takeover = takeover.map(|table| Takeover::new(destination.clone(), table, connection));
+        let takeover = takeover.map(|own| {
+            let first = self.takeover.get_or_insert_with(|| own.clone());
+            own.sharing_turn(first)
+        });
         let (switch_rounds, for_switches) = SwitchRounds::channel();
         let switcher = Switcher {
             lister: lister.clone(),
@@ -394,7 +401,7 @@ impl Mirrors {
             compared: compared.clone(),
             last_round,
             read_only: Arc::clone(&read_only),
-            takeover,
+            takeover: takeover.clone(),
         };
         let mut sync_jobs: Vec<BoxFuture<'static, ()>> = Vec::new();
         let (filter, interval) = (&mirror.groups.filter, mirror.groups.interval);
@@ -447,6 +454,7 @@ impl Mirrors {
             states: states.clone(),
             group: group.clone(),
             unfenced_wait: config.group.session_timeout + DRAIN,
+            takeover,
             stop: stop.clone(),
         });
         let name = mirror.name.clone();

@@ -99,7 +99,7 @@ pub enum AppError {
     #[error("an internal task ended unexpectedly")]
     EndedEarly,
     /// Not all tasks ended in time.
-    #[error("{parts} internal tasks still ran {} seconds after the stop signal", STOP_DEADLINE.as_secs())]
+    #[error("{parts} internal tasks still ran {} seconds or more after the stop signal", STOP_DEADLINE.as_secs())]
     StopDeadline {
         /// Number of tasks.
         parts: usize,
@@ -124,6 +124,10 @@ impl AppError {
 /// Container runtimes kill a process 10 s after the stop signal. Mirrors and coordinators wait 2.5 s for unanswered appends, and the HTTP
 /// endpoint, which ends last, waits 2 s.
 const STOP_DEADLINE: Duration = Duration::from_secs(5);
+
+/// A mirror that leads partitions as a broker gives them back first.
+const STOP_DEADLINE_WITH_TURNS: Duration =
+    crate::mirror::TURN_GRACE.saturating_add(Duration::from_secs(3));
 
 /// Runs the daemon until SIGTERM or SIGINT. A second signal ends the process at once. Reloads the mirrors of `path` on SIGHUP and after a
 /// change of the file.
@@ -180,9 +184,13 @@ pub async fn run(config: Config, path: &Path) -> Result<(), AppError> {
         Some(ended) = parts.join_next() => ended.map_err(AppError::Part).flatten().and(Err(AppError::EndedEarly)),
     };
     stop.cancel();
+    let deadline = match config.destination.takeover {
+        Some(_) => STOP_DEADLINE_WITH_TURNS,
+        None => STOP_DEADLINE,
+    };
     // The HTTP endpoint ends last, so that it shows the mirrors stop.
     let drained = tokio::select! {
-        drained = timeout(STOP_DEADLINE, drain(&mut parts, &http_stop)) => drained,
+        drained = timeout(deadline, drain(&mut parts, &http_stop)) => drained,
         name = signals.next() => {
             error!(signal = name, "second signal, exiting at once");
             std::process::exit(1);

@@ -18,6 +18,7 @@ use crate::kafka::cluster::Cluster;
 use crate::kafka::contact::Contact;
 use crate::kafka::group::GroupHandle;
 use crate::metrics::Metrics;
+use crate::takeover::Takeover;
 
 /// The configuration of one mirror, and its connections to other parts of the process.
 pub struct MirrorParts {
@@ -52,6 +53,8 @@ pub struct MirrorParts {
     /// How long a stop waits if the destination refuses the fence. After this time, a former owner that has missed the stop no longer
     /// appends.
     pub unfenced_wait: Duration,
+    /// Leads partitions of the destination as a broker; `None` without `[destination.takeover]`.
+    pub takeover: Option<Takeover>,
     /// Ends the mirror.
     pub stop: CancellationToken,
 }

@@ -46,6 +46,8 @@ pub(crate) enum Step {
     ReadGroups,
     ReadWatermark,
     Trim,
+    /// The partition waits for a turn as a broker.
+    Turn,
     ReadSourceEnds,
     ReadUndecided(Range<i64>),
 }
@@ -70,6 +72,7 @@ pub(crate) enum Timer {
     WriteState(PartitionKey),
     Starts,
     RestingEnds,
+    Turn,
     RateLimit(Side),
 }
 

@@ -13,7 +13,7 @@ use crate::domain::types::BrokerId;
 pub(crate) struct Memory {
     total_bytes: Arc<AtomicUsize>,
     pools: FxHashMap<BrokerId, Arc<AtomicUsize>>,
-    /// Bytes for brokers that lead no partition any more. They take up memory until the last of them is freed.
+    /// Reserved bytes, and bytes for brokers that lead no partition any more. They take up memory until the last of them is freed.
     left: Vec<Arc<AtomicUsize>>,
     serial: u64,
 }
@@ -121,6 +121,23 @@ impl Memory {
         }
     }
 
+    /// Takes `bytes` out of all shares. They are free to use once the memory [is within its limit](Self::is_within_limit).
+    pub(crate) fn reserve(&mut self, bytes: usize) -> Held {
+        let pool = Arc::new(AtomicUsize::new(bytes));
+        self.left.retain(|pool| pool.load(Ordering::Relaxed) > 0);
+        self.left.push(Arc::clone(&pool));
+        Held {
+            pool,
+            bytes,
+            serial: self.serial,
+            is_backlog: false,
+        }
+    }
+
+    pub(crate) fn is_within_limit(&self) -> bool {
+        self.held_bytes() <= self.total_bytes.load(Ordering::Relaxed)
+    }
+
     /// The held bytes of all brokers.
     pub(crate) fn held_bytes(&self) -> usize {
         self.pools
@@ -150,6 +167,19 @@ mod tests {
         assert_eq!(memory.held_bytes(), 40);
         drop(held);
         assert_eq!(memory.free_bytes(BrokerId(1)), 30);
+    }
+
+    #[test]
+    fn a_reservation_shrinks_the_shares_and_waits_for_them() {
+        let mut memory = Memory::new(Arc::new(100.into()));
+        memory.set_brokers([BrokerId(1)]);
+        let (held, reserved) = (memory.hold(BrokerId(1), 90), memory.reserve(25));
+        assert!(!memory.is_within_limit());
+        drop(held);
+        assert!(memory.is_within_limit());
+        assert_eq!(memory.free_bytes(BrokerId(1)), 75);
+        drop(reserved);
+        assert_eq!(memory.free_bytes(BrokerId(1)), 100);
     }
 
     #[test]

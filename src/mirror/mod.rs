@@ -35,6 +35,7 @@ pub(crate) mod status;
 mod stop;
 #[cfg(test)]
 mod tests;
+mod turns;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -61,6 +62,7 @@ use self::state_reader::StateReader;
 use self::state_writer::StateWriter;
 use self::status::{Limits, OpenTransactions, REPORT_EVERY, Reporter};
 use self::stop::Stops;
+use self::turns::Turns;
 use crate::domain::append::{AppendMachine, Effect, PRODUCER_EXPIRATION};
 use crate::domain::partition::{Event, State};
 use crate::kafka::cluster::{Leaders, Side};
@@ -69,6 +71,9 @@ use crate::kafka::group::Membership;
 /// When the mirror ends, it awaits the responses in flight for this time. If a response is missing, the next start reads the destination's
 /// log.
 const END_GRACE: Duration = Duration::from_millis(2_500);
+
+/// The same for a turn as a broker. The clients of its partitions would otherwise wait until the session of this broker ends.
+pub(crate) const TURN_GRACE: Duration = Duration::from_secs(10);
 
 /// Runs the data path of one mirror until it is stopped. Then it awaits the responses in flight.
 pub async fn run(parts: MirrorParts) {
@@ -93,6 +98,7 @@ struct Mirror {
     retention: Retention,
     gaps: Gaps,
     stops: Stops,
+    turns: Turns,
     config_holds: ConfigHolds,
     open_transactions: OpenTransactions,
     reporter: Reporter,
@@ -118,6 +124,7 @@ impl Mirror {
         ] {
             effects.wake_at(cx.started_at, timer);
         }
+        let (fetchers, appenders) = (Fetchers::new(&cx), Appenders::new(&cx));
         Self {
             effects,
             partitions: Partitions::default(),
@@ -128,8 +135,9 @@ impl Mirror {
                 source_leaders: cx.parts.source.watch(),
                 destination_leaders: cx.parts.destination.watch(),
             },
-            fetchers: Fetchers::new(&cx),
-            appenders: Appenders::new(&cx),
+            turns: Turns::new(fetchers.pace(), appenders.pace(), &cx),
+            fetchers,
+            appenders,
             markers: Markers::default(),
             reads: Reads::default(),
             state_reader: StateReader::default(),
@@ -147,13 +155,20 @@ impl Mirror {
     }
 
     async fn run(&mut self) {
-        let (stop, mut give_up_at, mut topics_at) =
+        let (stop, mut ended_at, mut topics_at) =
             (self.cx.parts.stop.clone(), None, Instant::now());
         loop {
             self.work();
             if self.cx.is_ending {
-                let give_up_at = *give_up_at.get_or_insert_with(|| Instant::now() + END_GRACE);
-                if self.appenders.in_flight() == 0 || give_up_at <= Instant::now() {
+                // The partitions of a turn withdraw, so that their brokers get them back at once.
+                self.advance_turns();
+                let waited = ended_at.get_or_insert_with(Instant::now).elapsed();
+                let grace = if self.turns.leads() {
+                    TURN_GRACE
+                } else {
+                    END_GRACE
+                };
+                if self.appenders.in_flight() == 0 && !self.turns.is_running() || waited >= grace {
                     break;
                 }
             }
@@ -189,6 +204,9 @@ impl Mirror {
             }
         }
         self.reporter.report_memory(0, &self.cx);
+        if self.turns.leads() {
+            warn!(mirror = %self.cx.name, "mirror ended during a turn as a broker; the next start gives the partitions back to their brokers");
+        }
         let unanswered = self.appenders.in_flight();
         if unanswered > 0 {
             warn!(mirror = %self.cx.name, unanswered, "mirror ended with unanswered appends; the next start continues at the end of the copy");
@@ -251,6 +269,7 @@ impl Mirror {
 
     fn follow_destination_leaders(&mut self) {
         self.changes.destination_leaders.mark_unchanged();
+        self.turns.replicas_changed();
         append::follow_leaders(&mut self.partitions, &self.cx, &mut self.effects);
         self.follow_source_leaders();
     }
@@ -264,6 +283,16 @@ impl Mirror {
     fn read_states(&mut self) {
         self.state_reader
             .read(&mut self.partitions, &self.cx, &mut self.effects);
+        self.take_steps();
+    }
+
+    fn advance_turns(&mut self) {
+        self.turns.advance(
+            &mut self.partitions,
+            &mut self.memory,
+            &self.cx,
+            &mut self.effects,
+        );
         self.take_steps();
     }
 
@@ -321,6 +350,7 @@ impl Mirror {
             Step::ReadGroups => self.gaps.read_groups(cx, effects),
             Step::ReadWatermark => self.reads.read_watermarks(partitions, &[key], cx, effects),
             Step::Trim => retention::trim(partitions, &[key], cx, effects),
+            Step::Turn => self.turns.queue(key, effects),
             Step::ReadSourceEnds => self.stops.read_source_ends(partition, cx),
             Step::ReadUndecided(range) => stop::read_undecided(partition, range, cx, effects),
             Step::Machine(effect) => match effect {
@@ -448,6 +478,8 @@ impl Mirror {
                 cx.producer_expiration = Some(found.unwrap_or(PRODUCER_EXPIRATION));
                 self.read_states();
             }
+            Response::TurnEnded(outcomes) => self.turns.ended(outcomes, partitions, cx, effects),
+            Response::Tidied(outcome) => self.turns.tidied(outcome, cx, effects),
             Response::Partitions(responses) => {
                 for (tag, response) in responses {
                     self.handle_for_partition(tag, response);
@@ -523,6 +555,7 @@ impl Mirror {
         match timer {
             Timer::Tick => {
                 effects.wake_in(TICK, timer);
+                self.advance_turns();
                 self.tick(now);
             }
             Timer::Report => {
@@ -571,6 +604,7 @@ impl Mirror {
                 retention::read_starts(partitions, cx, effects);
             }
             Timer::RestingEnds => status::read_resting_ends(partitions, cx, effects),
+            Timer::Turn => self.advance_turns(),
             Timer::RateLimit(Side::Source) => self.fetchers.end_rate_limit(),
             Timer::RateLimit(Side::Destination) => self.appenders.end_rate_limit(),
         }

@@ -1,5 +1,6 @@
 //! Holds back the requests of a mirror that has moved more bytes than `max_bytes_per_second` allows. Must not decide how long.
 
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use bytesize::ByteSize;
@@ -12,12 +13,37 @@ use crate::kafka::cluster::Side;
 /// For this long after a pause, a lag is explained by the limit.
 const EXPLAINS_FOR: Duration = Duration::from_secs(5);
 
+/// The bytes that a mirror has moved. The feeds of a turn run in another task, and count against the same limit.
+#[derive(Clone, Debug)]
+pub(crate) struct SharedPace {
+    pace: Arc<Mutex<Pace>>,
+    started_at: Instant,
+}
+
+impl SharedPace {
+    fn lock(&self) -> MutexGuard<'_, Pace> {
+        self.pace.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(crate) fn count(&self, bytes: usize) {
+        self.lock().count(bytes, self.started_at.elapsed());
+    }
+
+    pub(crate) fn request_bytes(&self, usual_bytes: usize) -> usize {
+        self.lock().request_bytes(usual_bytes)
+    }
+
+    /// The time until the next request may go.
+    pub(crate) fn wait(&self) -> Duration {
+        self.lock().wait(self.started_at.elapsed())
+    }
+}
+
 /// The limit for one cluster.
 #[derive(Debug)]
 pub(crate) struct RateLimit {
     side: Side,
-    pace: Pace,
-    started_at: Instant,
+    pace: SharedPace,
     has_timer: bool,
     waited_at: Option<Instant>,
 }
@@ -26,15 +52,21 @@ impl RateLimit {
     pub(crate) fn new(side: Side, bytes_per_second: Option<usize>) -> Self {
         Self {
             side,
-            pace: Pace::new(bytes_per_second),
-            started_at: Instant::now(),
+            pace: SharedPace {
+                pace: Arc::new(Mutex::new(Pace::new(bytes_per_second))),
+                started_at: Instant::now(),
+            },
             has_timer: false,
             waited_at: None,
         }
     }
 
+    pub(crate) fn pace(&self) -> SharedPace {
+        self.pace.clone()
+    }
+
     pub(crate) fn count(&mut self, bytes: usize) {
-        self.pace.count(bytes, self.started_at.elapsed());
+        self.pace.count(bytes);
     }
 
     pub(crate) fn request_bytes(&self, usual_bytes: usize) -> usize {
@@ -43,7 +75,7 @@ impl RateLimit {
 
     /// True if the next request must wait for [`Timer::RateLimit`].
     pub(crate) fn must_wait(&mut self, effects: &mut Effects) -> bool {
-        let wait = self.pace.wait(self.started_at.elapsed());
+        let wait = self.pace.wait();
         if wait.is_zero() {
             return false;
         }
@@ -60,7 +92,8 @@ impl RateLimit {
 
     /// The reason of a lag, if requests have just waited.
     pub(crate) fn reason(&self) -> Option<String> {
-        let limit = ByteSize(u64::try_from(self.pace.bytes_per_second()?).unwrap_or(u64::MAX));
+        let limit = self.pace.lock().bytes_per_second()?;
+        let limit = ByteSize(u64::try_from(limit).unwrap_or(u64::MAX));
         let table = match self.side {
             Side::Source => "fetch",
             Side::Destination => "append",

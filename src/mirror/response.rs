@@ -1,5 +1,6 @@
 //! The responses that a mirror waits for, as values. Must not handle them.
 
+use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,6 +20,7 @@ use crate::kafka::connection::Connection;
 use crate::kafka::fetcher::{FetchError, FetchOutcome, Fetcher};
 use crate::kafka::offsets::PartitionError;
 use crate::kafka::readers::Readers;
+use crate::takeover::TakeoverError;
 use crate::verify::PartitionReport;
 use crate::verify::alignment::Alignment;
 use crate::wire::error_code::ErrorCode;
@@ -49,6 +51,10 @@ pub(crate) enum Response {
     /// The end of a stopped log with a gap, and the end of our own batches in it.
     OwnEnd(PartitionKey, i64, Result<i64, String>),
     ProducerExpiration(Option<Duration>),
+    /// Empty if the task of the turn panicked.
+    TurnEnded(BTreeMap<TopicPartition, TurnOutcome>),
+    /// `None` if the task panicked.
+    Tidied(Option<Result<(), TakeoverError>>),
     Partitions(Vec<(Tag, PartitionResponse)>),
 }
 
@@ -80,6 +86,50 @@ pub(crate) enum PartitionResponse {
     Trimmed(Result<i64, Option<PartitionError>>),
     OpenTransaction(OpenTransaction),
     Undecided(Option<Undecided>),
+}
+
+/// The end of a turn as a broker, for one partition.
+#[derive(Debug)]
+pub(crate) struct TurnOutcome {
+    pub(crate) result: Result<(), TakeoverError>,
+    /// For each chunk, the sum of all batches up to its end. The followers may lack the last chunks.
+    pub(crate) served: Vec<Served>,
+    /// Why the source could not be read to its end.
+    pub(crate) source_error: Option<String>,
+}
+
+impl TurnOutcome {
+    pub(crate) fn of(result: Result<(), TakeoverError>) -> Self {
+        Self {
+            result,
+            served: Vec::new(),
+            source_error: None,
+        }
+    }
+}
+
+/// The batches of a turn below `end_offset`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Served {
+    pub(crate) end_offset: i64,
+    /// The source's epoch of the last batch.
+    pub(crate) epoch: LeaderEpoch,
+    pub(crate) records: u64,
+    pub(crate) bytes: u64,
+    pub(crate) batches: u64,
+}
+
+impl Served {
+    /// No batch yet.
+    pub(crate) fn at(end_offset: i64, epoch: LeaderEpoch) -> Self {
+        Self {
+            end_offset,
+            epoch,
+            records: 0,
+            bytes: 0,
+            batches: 0,
+        }
+    }
 }
 
 /// One partition of a Fetch request.

@@ -16,7 +16,7 @@ use super::offsets::{read_log, read_offsets};
 use super::ownership::Permit;
 use super::partition::{Partition, Partitions};
 use super::response::{PartitionResponse, Response};
-use crate::domain::fill::FillStage;
+use crate::domain::fill::{FillStage, Method};
 use crate::domain::partition::{Beginning, Cause, Event, Prefix, Trim};
 use crate::domain::state_topic::state::PartitionState;
 use crate::domain::types::{BrokerId, TopicPartition};
@@ -51,6 +51,8 @@ pub(crate) fn begin(partition: &mut Partition, cx: &Context, effects: &mut Effec
     let is_added = topic.is_some_and(|topic| topic.has_added(name.partition));
     let is_new = partition.recorded().is_new() && !is_added;
     let limit = cx.parts.config.fill.prefix_limit;
+    // A jump costs the same for any prefix.
+    let jumps = cx.parts.config.fill.method == Method::Takeover;
     let is_gap = partition.fill_stage() == FillStage::Prefix;
     let beginning = match is_gap {
         true => partition.state().beginning_in_gap(cursor, partition.logs()),
@@ -69,10 +71,11 @@ pub(crate) fn begin(partition: &mut Partition, cx: &Context, effects: &mut Effec
         Beginning::Prefix {
             offsets,
             end_offset: start,
-        } if !is_gap && offsets > limit => {
+        } if !is_gap && !jumps && offsets > limit => {
             let reason = format!(
                 "the source's log starts at offset {start}: truemirror would have to fill {offsets} offsets in front of it, more than \
-                 mirror.fill.prefix_limit allows ({limit}); raise this limit, then run truemirror recover, or exclude the topic",
+                 mirror.fill.prefix_limit allows ({limit}); set mirror.fill.method = \"takeover\" or \
+                 raise this limit, then run truemirror recover, or exclude the topic",
             );
             return partition.fail("prefix", reason, Cause::Permanent, cx, effects);
         }
@@ -121,6 +124,7 @@ pub(crate) fn trim(
                 .wanted_start(partition.logs(), recorded)
                 .or_else(|| partition.start_after_gap())
             && cx.ownership.holds(partition.name())
+            && !partition.turn().is_led()
         {
             partition.on(Event::Trim(Trim::InFlight), cx, effects);
             partition.logs_mut().expect_start(start);

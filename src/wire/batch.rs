@@ -1,4 +1,4 @@
-//! Walks record batches of format 2 by their 61-byte headers, and gives them a new header for Produce.
+//! Walks record batches of format 2 by their 61-byte headers, and gives them a new header for Produce or for a follower.
 //! Must not look into the records (see [`super::records`]) and must not copy them.
 //!
 //! Layout and CRC range: `DefaultRecordBatch` of Kafka. Base offset, length, leader epoch and magic lie outside the CRC,
@@ -328,9 +328,18 @@ pub struct ProducerStamp {
 /// base timestamp plus delta, even if the base was a delete horizon (KIP-534). A LogAppendTime batch must be encoded again instead, because
 /// its deltas do not have the times of its records.
 pub fn rewrite_header(batch: &RawBatch, stamp: &ProducerStamp) -> [Bytes; 2] {
+    with_header(batch, 0, stamp)
+}
+
+/// As [`rewrite_header`], for a follower, which takes the offsets from the batch. The leader that serves it sets its epoch.
+pub(crate) fn rewrite_for_follower(batch: &RawBatch, stamp: &ProducerStamp) -> [Bytes; 2] {
+    with_header(batch, batch.header.base_offset, stamp)
+}
+
+fn with_header(batch: &RawBatch, base_offset: i64, stamp: &ProducerStamp) -> [Bytes; 2] {
     let payload = batch.payload();
     let header = BatchHeader {
-        base_offset: 0,
+        base_offset,
         partition_leader_epoch: LeaderEpoch::NONE,
         attributes: batch.header.attributes & BatchHeader::CODEC_MASK,
         producer_id: stamp.producer_id,

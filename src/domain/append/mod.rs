@@ -175,6 +175,11 @@ impl AppendMachine {
         self.config.producer_id
     }
 
+    /// The epoch of our producer that the leader knows; 0 if it does not know the producer.
+    pub(crate) fn producer_epoch(&self) -> ProducerEpoch {
+        self.epoch
+    }
+
     /// Next offset to append, if batches or fillers may be offered now.
     pub fn cursor(&self) -> Option<i64> {
         (self.phase == Phase::Ready).then_some(self.cursor)

@@ -150,6 +150,7 @@ impl<T: TimePoint> Lifecycle<T> {
                 return next.map(write).into_iter().collect();
             }
             (Event::HeldBack(found), State::Copying { held_back, .. }) => *held_back = found,
+            (Event::TurnEnded, _) => return self.end_turn(now),
             (Event::Trim(trim), state) => state.set_trim(trim),
             (Event::Trimmed(start), state) => {
                 state.set_trim(Trim::Idle);
@@ -319,6 +320,18 @@ impl<T: TimePoint> Lifecycle<T> {
             Effect::Report(Report::NextProducerId { generation }),
             write,
         ]
+    }
+
+    /// Only a comparison tells what the log has after a turn.
+    fn end_turn(&mut self, now: &Now<'_, T>) -> Effects<T> {
+        // The response to the last request of a stop is dropped with the machine.
+        if let Some(stop) = self.state.stop_mut() {
+            stop.source_was_silent(now.time);
+        }
+        match self.state.works() {
+            true => vec![self.renew(Effect::Restart)],
+            false => vec![self.renew(Effect::EndWork), Effect::Advance],
+        }
     }
 
     fn drain(&mut self, after: After) -> Effects<T> {
@@ -762,6 +775,20 @@ mod tests {
                 vec![Effect::RetryAt(Duration::from_secs(9))],
             ),
             (copying(), Mirroring, Event::RetryDue, Mirroring, vec![]),
+            (
+                copying(),
+                Mirroring,
+                Event::TurnEnded,
+                Mirroring,
+                vec![Restart],
+            ),
+            (
+                pausing(),
+                Pausing,
+                Event::TurnEnded,
+                Pausing,
+                vec![Effect::EndWork, Advance],
+            ),
             (
                 copying(),
                 Mirroring,

@@ -22,6 +22,7 @@ mod recorded;
 pub mod retry;
 mod state;
 mod stop;
+mod turn_failures;
 mod undecided;
 mod waits;
 
@@ -36,6 +37,7 @@ pub use reading::Reading;
 pub(crate) use recorded::{Desired, Recorded, write_state};
 pub use state::{After, Inputs, Next, State};
 pub use stop::{CatchUp, Goal, Stop, StopInputs, Task, TimePoint, TimePoint as Moment};
+pub(crate) use turn_failures::{TurnFailures, TurnResult};
 pub use undecided::{Hidden, Transactions, Undecided};
 pub use waits::{HeldBack, Incomparable, Trim};
 

@@ -12,6 +12,7 @@ use crate::mirror::effects::Effects;
 use crate::mirror::gaps;
 use crate::mirror::memory::Memory;
 use crate::mirror::partition::{Partition, Queued};
+use crate::mirror::turns;
 use crate::wire::empties::Empties;
 
 /// Begins to fill the next hole of a partition, if this process may decide. True for the partition's first hole.
@@ -21,7 +22,7 @@ pub(crate) fn fill(partition: &mut Partition, cx: &Context, effects: &mut Effect
     let Some(hole) = partition.queue().next_hole().filter(|_| may_fill) else {
         return false;
     };
-    if gaps::takes(partition, cx, effects) {
+    if turns::takes(partition, cx, effects) || gaps::takes(partition, cx, effects) {
         return false;
     }
     // On its new lane, the machine must read the leader's log again.
@@ -54,7 +55,7 @@ pub(super) fn queue_prefix(
     else {
         return;
     };
-    if gaps::takes(partition, cx, effects) {
+    if turns::takes(partition, cx, effects) || gaps::takes(partition, cx, effects) {
         return;
     }
     let (config, now_ms) = (partition.machine().config(), (cx.parts.wall_clock_ms)());

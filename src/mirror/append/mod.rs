@@ -28,7 +28,7 @@ use super::effects::{Effects, Step};
 use super::keys::LaneKey;
 use super::memory::Memory;
 use super::partition::{Partition, Partitions};
-use super::rate_limit::RateLimit;
+use super::rate_limit::{RateLimit, SharedPace};
 use super::response::Produced;
 use crate::config::Acks;
 use crate::domain::append::{AppendMachine, Response};
@@ -76,6 +76,10 @@ impl Appenders {
     pub(super) fn end_rate_limit(&mut self) {
         self.rate_limit.timer_fired();
         self.due.extend(self.lanes.keys());
+    }
+
+    pub(super) fn pace(&self) -> SharedPace {
+        self.rate_limit.pace()
     }
 
     pub(super) fn rate_limit_reason(&self) -> Option<String> {

@@ -21,7 +21,7 @@ use super::effects::{Effects, Step, Timer};
 use super::keys::{FetcherKey, PartitionKey};
 use super::memory::Memory;
 use super::partition::{Partition, Partitions};
-use super::rate_limit::RateLimit;
+use super::rate_limit::{RateLimit, SharedPace};
 use super::response::{FetchEnd, Requested};
 use crate::domain::error_chain::chain;
 use crate::domain::types::{BrokerId, TopicPartition};
@@ -161,6 +161,10 @@ impl Fetchers {
     pub(super) fn end_rate_limit(&mut self) {
         self.rate_limit.timer_fired();
         self.wake_all();
+    }
+
+    pub(super) fn pace(&self) -> SharedPace {
+        self.rate_limit.pace()
     }
 
     pub(super) fn rate_limit_reason(&self) -> Option<String> {

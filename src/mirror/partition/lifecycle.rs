@@ -81,7 +81,10 @@ impl Partition {
             self.own.found_end(cursor);
         }
         let is_first = self.machine.resume_cause() == ResumeCause::Started;
-        let continues_copy = is_first && self.logs.destination_start < Some(cursor);
+        // The age of the records behind a turn is no sign of an outage.
+        let follows_turn = self.turn.take_just_ended();
+        let continues_copy =
+            is_first && !follows_turn && self.logs.destination_start < Some(cursor);
         self.metrics
             .offsets_filled
             .inc_by(self.queue.position(cursor, continues_copy));
@@ -169,9 +172,13 @@ impl Partition {
                 ));
                 self.destination
                     .follow(cx.parts.destination.leader(&self.name));
-                self.drive(effects, AppendMachine::start);
+                // The end of the turn starts the machine.
+                if !self.turn.is_led() {
+                    self.drive(effects, AppendMachine::start);
+                }
             }
             Effect::StandStill => {
+                self.turn.withdraw();
                 self.machine.end_fill();
                 self.drop_queue();
             }

@@ -12,6 +12,7 @@ mod samples;
 mod shortfall;
 mod source_leader;
 mod table;
+mod turn;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -27,6 +28,7 @@ use self::shortfall::LeftBehind;
 pub(crate) use self::shortfall::UNKNOWN;
 use self::source_leader::SourceLeader;
 pub(crate) use self::table::Partitions;
+pub(crate) use self::turn::{Job, RecordsJob, Turn};
 use super::context::Context;
 use super::effects::Effects;
 use super::keys::{LaneKey, PartitionKey, Tag};
@@ -76,6 +78,7 @@ pub(crate) struct Partition {
     left_behind: Option<LeftBehind>,
     gap: Gap,
     samples: Samples,
+    turn: Turn,
     metrics: PartitionMetrics,
 }
 
@@ -123,6 +126,7 @@ impl Partition {
             left_behind: None,
             gap: Gap::default(),
             samples: Samples::default(),
+            turn: Turn::default(),
             metrics,
         }
     }
@@ -256,6 +260,10 @@ impl Partition {
         &mut self.samples
     }
 
+    pub(crate) fn turn(&self) -> &Turn {
+        &self.turn
+    }
+
     pub(crate) fn metrics(&self) -> &PartitionMetrics {
         &self.metrics
     }
@@ -296,6 +304,7 @@ impl Partition {
         self.machine = AppendMachine::new(config);
         self.tag.generation = self.tag.generation.saturating_add(1);
         self.permits = Permits::default();
+        self.turn.withdraw();
         self.round = self.round.saturating_add(1);
         self.destination.take_refusal();
         self.logs.removed_below = None;
@@ -327,11 +336,12 @@ impl Partition {
 
     // ---- facts
 
-    /// True if the partition awaits no response of the destination.
+    /// True if the partition awaits no response of the destination, and no end of a turn.
     pub(crate) fn is_drained(&self) -> bool {
         self.machine.in_flight() == 0
             && !self.machine.is_filling()
             && self.state().trim() != Trim::InFlight
+            && !self.turn.is_led()
     }
 
     /// True if the copy is complete and waits for nothing, so that a tick has no work. Most partitions of a cluster are idle.

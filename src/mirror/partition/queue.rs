@@ -163,6 +163,12 @@ impl Queue {
         self.cursor_epoch
     }
 
+    /// True if records from `offset` on may belong to a transaction that is left out.
+    pub(crate) fn leaves_out_from(&self, offset: i64) -> bool {
+        let mut left_out = self.left_out.iter();
+        left_out.any(|one| one.end_offset.is_none_or(|end| end > offset))
+    }
+
     pub(crate) fn left_out_mut(&mut self) -> &mut [Hidden] {
         &mut self.left_out
     }

@@ -97,6 +97,7 @@ fn waits_for(partition: &Partition, now: Instant, cx: &Context) -> Option<String
         .failure()
         .map(|failure| failure.reason.clone());
     failure
+        .or_else(|| turn(partition, now))
         .or_else(|| partition.gap_reason(now))
         .or_else(|| filling(partition, now))
         .or_else(|| match partition.shown_state() {
@@ -124,6 +125,20 @@ fn waits_for(partition: &Partition, now: Instant, cx: &Context) -> Option<String
                     .or_else(|| open_transaction(partition, cx))
             }
         })
+}
+
+/// The partition waits for its turn as a broker, has this turn, or needs a turn and may not have it.
+fn turn(partition: &Partition, now: Instant) -> Option<String> {
+    let reason = partition.turn().reason(now)?;
+    if partition.turn().is_led() {
+        return Some(reason);
+    }
+    partition.stretch().filter(|_| partition.state().works())?;
+    let parts = [Some(reason), filling(partition, now)];
+    parts
+        .into_iter()
+        .flatten()
+        .reduce(|first, second| format!("{first}; {second}"))
 }
 
 /// A loss of the copy, or the cause of a lag.

@@ -9,6 +9,7 @@ mod ownership;
 mod queue;
 mod retention;
 mod stop;
+mod turns;
 
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
@@ -148,6 +149,7 @@ pub(super) fn parts(
         states,
         group,
         unfenced_wait: DRAIN,
+        takeover: None,
         stop: CancellationToken::new(),
     };
     (parts, (topics, holds))

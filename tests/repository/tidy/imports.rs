@@ -18,7 +18,7 @@ const MAY_IMPORT: &[(&str, &[&str])] = &[
     ("journey", &["app", "cli", "config", "domain", "metrics", "wire"]),
     ("kafka", &["config", "domain", "security", "wire"]),
     ("metrics", &["domain"]),
-    ("mirror", &["config", "coordinator", "domain", "kafka", "metrics", "verify", "wire"]),
+    ("mirror", &["config", "coordinator", "domain", "kafka", "metrics", "takeover", "verify", "wire"]),
     ("removal", &["config", "domain", "kafka", "rescue", "takeover", "verify", "wire"]),
     ("rescue", &["domain", "kafka", "wire"]),
     ("security", &["config", "domain", "wire"]),

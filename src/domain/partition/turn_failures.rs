@@ -1,0 +1,91 @@
+//! Decides whether a partition may ask for another turn as a broker after failed turns. Must not lead.
+
+use std::time::Duration;
+
+use super::stop::TimePoint;
+
+/// After this many retriable failures in a row, appends take over.
+const RETRIES: u8 = 3;
+
+/// A partition does not lead for this time after a refusal. Each attempt can make its clients wait.
+const PAUSE: Duration = Duration::from_secs(60);
+
+/// The result of a turn for one partition.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum TurnResult {
+    /// The log has grown, or has jumped.
+    Advanced,
+    /// The turn says nothing about the next turn: another process had the broker id, or the owner had other plans.
+    Void,
+    /// A retry may succeed.
+    Retriable,
+    /// An operator must act.
+    Refused,
+}
+
+/// The failed turns of a partition. `T` is a point in time.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct TurnFailures<T> {
+    in_a_row: u8,
+    paused_until: Option<T>,
+}
+
+impl<T> Default for TurnFailures<T> {
+    fn default() -> Self {
+        Self {
+            in_a_row: 0,
+            paused_until: None,
+        }
+    }
+}
+
+impl<T: TimePoint> TurnFailures<T> {
+    /// The time of the next attempt, while the partition may not lead.
+    pub(crate) fn paused_until(&self, now: T) -> Option<T> {
+        self.paused_until.filter(|until| now < *until)
+    }
+
+    /// True if a pause begins.
+    pub(crate) fn ended(&mut self, result: TurnResult, now: T) -> bool {
+        self.in_a_row = match result {
+            TurnResult::Advanced => 0,
+            TurnResult::Void => return false,
+            TurnResult::Retriable => self.in_a_row.saturating_add(1),
+            TurnResult::Refused => RETRIES,
+        };
+        let pauses = self.in_a_row >= RETRIES;
+        if pauses {
+            (self.in_a_row, self.paused_until) = (0, Some(now + PAUSE));
+        }
+        pauses
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_refusal_or_three_failures_in_a_row_pause_the_turns() {
+        use TurnResult::{Advanced, Refused, Retriable, Void};
+        for (results, pauses) in [
+            (vec![Advanced], false),
+            (vec![Refused], true),
+            (vec![Retriable, Retriable], false),
+            (vec![Retriable, Retriable, Retriable], true),
+            (vec![Retriable, Void, Void, Retriable], false),
+            (vec![Retriable, Void, Retriable, Retriable], true),
+            (vec![Retriable, Retriable, Advanced, Retriable], false),
+        ] {
+            let (mut failures, now) = (TurnFailures::default(), Duration::from_secs(5));
+            let mut began = false;
+            for result in &results {
+                began = failures.ended(*result, now);
+            }
+            assert_eq!(began, pauses, "{results:?}");
+            let until = pauses.then_some(now + PAUSE);
+            assert_eq!(failures.paused_until(now), until, "{results:?}");
+            assert_eq!(failures.paused_until(now + PAUSE), None, "{results:?}");
+        }
+    }
+}

@@ -1,0 +1,227 @@
+//! A partition while it waits for a turn as a broker, and during this turn. Must not decide whether it needs a turn, nor lead.
+//!
+//! Such a partition has an idle append machine. So it fetches, appends, fills and verifies nothing, and ignores new leaders.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicI64, Ordering};
+
+use tokio::time::Instant;
+
+use super::{Partition, Queue};
+use crate::domain::fill::{Means, progress, rough_time};
+use crate::domain::partition::{Event, Reading, TurnFailures, TurnResult};
+use crate::domain::types::{BrokerId, LeaderEpoch, ProducerEpoch};
+use crate::mirror::context::Context;
+use crate::mirror::effects::Effects;
+use crate::mirror::ownership::{Permit, Permits};
+use crate::mirror::response::{Served, TurnOutcome};
+use crate::takeover::TakeoverError;
+
+/// The work of a partition in a turn.
+#[derive(Clone, Debug)]
+pub(crate) struct Job {
+    /// The broker id of truemirror.
+    pub(crate) broker: BrokerId,
+    /// The end of the destination's log.
+    pub(crate) end: i64,
+    /// The new start of the log, or the last known end of the source's decided records.
+    pub(crate) goal: i64,
+    /// `None` if the log jumps to `goal`.
+    pub(crate) records: Option<RecordsJob>,
+}
+
+/// Where the records of a turn come from.
+#[derive(Clone, Debug)]
+pub(crate) struct RecordsJob {
+    /// The leader of the source that has confirmed the copied records.
+    pub(crate) source: (BrokerId, LeaderEpoch),
+    /// The source's epoch of the last copied batch.
+    pub(crate) last_epoch: LeaderEpoch,
+    /// The end of the hole behind the copy. A fetch has proved this hole already.
+    pub(crate) behind_hole: Reading,
+    /// The epoch of the served batches. Brokers then refuse all late requests of earlier epochs.
+    pub(crate) producer_epoch: ProducerEpoch,
+    pub(crate) means: Means,
+}
+
+#[derive(Debug)]
+struct Led {
+    job: Job,
+    /// `None` while the partition waits for its turn.
+    begun_at: Option<Instant>,
+    /// `None` once the partition has withdrawn from the running turn.
+    permits: Option<Permits>,
+    /// The offset that all replicas have reached.
+    reached: Arc<AtomicI64>,
+}
+
+/// The turns of one partition.
+#[derive(Debug, Default)]
+pub(crate) struct Turn {
+    led: Option<Box<Led>>,
+    failures: TurnFailures<Instant>,
+    /// The error that has paused the turns.
+    error: Option<Box<str>>,
+    /// The append machine has not found its position since the last turn.
+    has_just_ended: bool,
+}
+
+impl Turn {
+    pub(crate) fn may_lead(&self) -> bool {
+        self.failures.paused_until(Instant::now()).is_none()
+    }
+
+    /// True from the request for a turn until the real brokers have the partition back.
+    pub(crate) fn is_led(&self) -> bool {
+        self.led.is_some()
+    }
+
+    /// The job of a partition that waits for its turn.
+    pub(crate) fn waiting(&self) -> Option<&Job> {
+        let led = self.led.as_ref().filter(|led| led.begun_at.is_none())?;
+        Some(&led.job)
+    }
+
+    pub(crate) fn reason(&self, now: Instant) -> Option<String> {
+        let Some(led) = &self.led else {
+            let (until, error) = (self.failures.paused_until(now)?, self.error.as_ref()?);
+            let pause = rough_time(until.saturating_duration_since(now));
+            return Some(format!(
+                "cannot lead the partition as a broker, and tries again in {pause}: {error}"
+            ));
+        };
+        let Job {
+            broker, end, goal, ..
+        } = led.job;
+        Some(match (led.begun_at, &led.permits) {
+            (None, _) => format!("waits for its turn as broker {broker}"),
+            (Some(_), None) => {
+                format!("waits until truemirror has given the partition back as broker {broker}")
+            }
+            (Some(begun_at), Some(_)) => {
+                let what = format!("leads the partition as broker {broker}");
+                let spent = now.saturating_duration_since(begun_at);
+                let reached = led.reached.load(Ordering::Relaxed);
+                progress(&what, end, reached, goal.max(reached), spent)
+            }
+        })
+    }
+
+    /// A waiting partition is free at once. In a running turn, it gets nothing more, and stays led until the turn ends.
+    pub(super) fn withdraw(&mut self) {
+        self.led.take_if(|led| led.begun_at.is_none());
+        if let Some(led) = &mut self.led {
+            led.permits = None;
+        }
+    }
+
+    /// True once after each turn.
+    pub(super) fn take_just_ended(&mut self) -> bool {
+        std::mem::take(&mut self.has_just_ended)
+    }
+}
+
+impl Partition {
+    /// Forgets the append machine, the queue and all responses, and waits for a turn.
+    pub(crate) fn wait_for_turn(&mut self, job: Job) {
+        self.renew(self.machine.config().clone());
+        self.turn.led = Some(Box::new(Led {
+            reached: Arc::new(AtomicI64::new(job.end)),
+            job,
+            begun_at: None,
+            permits: Some(Permits::default()),
+        }));
+    }
+
+    /// Returns the job of a waiting partition, the right to do it, and the counter for its progress.
+    pub(crate) fn begin_turn(&mut self, cx: &Context) -> Option<(Job, Permit, Arc<AtomicI64>)> {
+        let led = self.turn.led.as_mut();
+        let led = led.filter(|led| led.begun_at.is_none())?;
+        let permit = led.permits.as_ref()?.issue(&cx.ownership);
+        led.begun_at = Some(Instant::now());
+        Some((led.job.clone(), permit, Arc::clone(&led.reached)))
+    }
+
+    /// Shows the progress as lag, and withdraws a partition whose job may be outdated.
+    pub(crate) fn watch_turn(&mut self, cx: &Context, effects: &mut Effects) {
+        let Some(led) = &self.turn.led else {
+            return;
+        };
+        let reached = led.reached.load(Ordering::Relaxed);
+        self.logs.destination_high_watermark = Some(reached.max(led.job.end));
+        // Only a fetch confirms a leader, and a prefix needs no fetch.
+        let has_new_source =
+            self.source.unconfirmed_since().is_some() && self.lifecycle.state().prefix().is_none();
+        if cx.is_ending || has_new_source || !cx.ownership.holds(&self.name) {
+            self.turn.withdraw();
+            if !self.turn.is_led() {
+                self.resume_after_turn(cx, effects);
+            }
+        }
+    }
+
+    /// The real brokers have the partition back. Returns the error that pauses its turns, if there is such an error.
+    pub(crate) fn end_turn(
+        &mut self,
+        outcome: TurnOutcome,
+        cx: &Context,
+        effects: &mut Effects,
+    ) -> Option<String> {
+        let led = self.turn.led.take()?;
+        let served = self.take_served(&led, &outcome, cx);
+        let (result, error) = match outcome.result {
+            _ if served => (TurnResult::Advanced, String::new()),
+            _ if led.permits.is_none() => (TurnResult::Void, String::new()),
+            Err(error) if error.is_busy() => (TurnResult::Void, String::new()),
+            Err(TakeoverError::Refused(error)) => (TurnResult::Refused, error),
+            Err(TakeoverError::Passing(error)) => (TurnResult::Retriable, error),
+            Ok(()) => {
+                let error = outcome.source_error;
+                let error = error.unwrap_or_else(|| "the source has sent no batch".to_owned());
+                (TurnResult::Retriable, error)
+            }
+        };
+        let pauses = self.turn.failures.ended(result, Instant::now());
+        self.turn.error = pauses.then(|| error.as_str().into());
+        self.resume_after_turn(cx, effects);
+        pauses.then_some(error)
+    }
+
+    /// Notes the offsets that all replicas have got. False if there are none. A stop may end without another comparison, so the history
+    /// needs them now.
+    fn take_served(&mut self, led: &Led, outcome: &TurnOutcome, cx: &Context) -> bool {
+        let (job, reached) = (&led.job, led.reached.load(Ordering::Relaxed));
+        let served = match job.records {
+            Some(_) => {
+                let mut sums = outcome.served.iter();
+                sums.rfind(|sum| sum.end_offset <= reached).copied()
+            }
+            None if outcome.result.is_ok() || reached >= job.goal => {
+                self.logs.destination_start = Some(job.goal);
+                // The epoch of removed records is not known.
+                Some(Served::at(job.goal, LeaderEpoch::NONE))
+            }
+            None => None,
+        };
+        let Some(served) = served else {
+            return false;
+        };
+        self.logs.destination_high_watermark = Some(served.end_offset);
+        self.queue = Queue::new(served.epoch);
+        self.note_end(served.end_offset);
+        self.metrics.records_mirrored.inc_by(served.records);
+        self.metrics.bytes_mirrored.inc_by(served.bytes);
+        self.metrics.batches_mirrored.inc_by(served.batches);
+        let offsets = u64::try_from(served.end_offset.saturating_sub(job.end)).unwrap_or(0);
+        let skipped = &cx.parts.metrics.offsets_skipped;
+        skipped
+            .with_label_values(&[&*cx.name])
+            .inc_by(offsets.saturating_sub(served.records));
+        true
+    }
+
+    fn resume_after_turn(&mut self, cx: &Context, effects: &mut Effects) {
+        self.turn.has_just_ended = self.lifecycle.state().copies();
+        self.on(Event::TurnEnded, cx, effects);
+    }
+}

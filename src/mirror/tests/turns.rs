@@ -1,0 +1,167 @@
+//! Turns as a broker: when a partition asks for one, what it may do meanwhile, and how it goes on.
+
+#![cfg(test)]
+
+use super::*;
+use crate::domain::fill::Method;
+use crate::domain::partition::{Stop, write_state};
+use crate::mirror::response::TurnOutcome;
+use crate::takeover::{Takeover, TakeoverError};
+
+const TAKEOVER: &str = r#"
+[destination.takeover]
+controllers = ["127.0.0.1:9093"]
+broker_id = 900
+bind = "127.0.0.1:9095"
+"#;
+
+/// The source's log starts here.
+const START: i64 = 300_000_000_000;
+
+impl Harness {
+    /// No test awaits anything, so the task of a turn never runs.
+    fn with_takeover() -> Self {
+        let mut harness = Self::new();
+        let config = Config::parse("test", &format!("{CONFIG}{TAKEOVER}")).unwrap();
+        let (table, parts) = (&config.destination, &mut harness.mirror.cx.parts);
+        parts.config.fill.method = Method::Takeover;
+        parts.takeover = Some(Takeover::new(
+            parts.destination.clone(),
+            table.takeover.as_ref().unwrap(),
+            &table.connection,
+        ));
+        harness
+    }
+
+    /// A partition at offset 10 finds a hole up to `end_offset`.
+    fn before_hole(&mut self, end_offset: i64) -> PartitionKey {
+        let key = self.mirroring(10);
+        self.partition(key).push_hole(end_offset, LeaderEpoch(1));
+        self.fill(key);
+        key
+    }
+
+    fn end_turn(&mut self, result: Result<(), TakeoverError>) {
+        assert!(self.mirror.turns.leads());
+        let outcome = (TopicPartition::new("t", 0), TurnOutcome::of(result));
+        self.handle(Response::TurnEnded([outcome].into()));
+    }
+
+    fn reason(&self, key: PartitionKey) -> String {
+        self.status(key).reason.unwrap_or_default()
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_a_slow_hole_gets_a_turn() {
+    for (end_offset, is_led) in [(1_000, false), (60_000_000, true)] {
+        let mut harness = Harness::with_takeover();
+        let key = harness.before_hole(end_offset);
+        let partition = harness.partition(key);
+        assert_eq!(partition.turn().is_led(), is_led);
+        assert_eq!(partition.machine().is_filling(), !is_led);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_led_partition_stands_still_and_compares_its_log_afterwards() {
+    let mut harness = Harness::with_takeover();
+    let key = harness.before_hole(60_000_000);
+    assert_eq!(harness.reason(key), "waits for its turn as broker 900");
+    harness.pass(TICK);
+    let reason = harness.reason(key);
+    assert!(
+        reason.starts_with("leads the partition as broker 900, 10 to 59999999"),
+        "{reason}"
+    );
+    harness.lead(Side::Destination, 900, 2);
+    harness.mirror.follow_destination_leaders();
+    harness.pass(TICK);
+    let partition = harness.partition(key);
+    assert!(partition.machine().is_idle() && partition.queue().is_empty());
+    assert!(!partition.is_drained());
+
+    harness.lead(Side::Destination, 1, 3);
+    harness.mirror.follow_destination_leaders();
+    harness.end_turn(Ok(()));
+    assert_eq!(harness.partition(key).machine().cursor(), None);
+    harness.align(key, 60_000_000);
+    let partition = harness.partition(key);
+    assert!(partition.is_copied() && !partition.turn().is_led());
+    assert!(!partition.queue_mut().take_continues_copy());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_pause_waits_for_a_running_turn_only() {
+    for has_begun in [false, true] {
+        let mut harness = Harness::with_takeover();
+        let key = harness.before_hole(60_000_000);
+        if has_begun {
+            harness.pass(TICK);
+        }
+        harness.written(key, write_state(PartitionState::Pausing), Ok(Ok(2)));
+        assert_eq!(harness.partition(key).is_drained(), !has_begun);
+        if has_begun {
+            assert!(harness.reason(key).contains("has given the partition back"));
+            harness.end_turn(Err(TakeoverError::Refused("withdrawn".to_owned())));
+            let partition = harness.partition(key);
+            assert!(partition.is_drained() && partition.turn().may_lead());
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_stop_reads_the_log_only_after_the_turn() {
+    let mut harness = Harness::with_takeover();
+    let key = harness.before_hole(60_000_000);
+    harness.pass(TICK);
+    harness.written(key, write_state(PartitionState::Stopping), Ok(Ok(2)));
+    harness.pass(TICK);
+    let partition = harness.partition(key);
+    assert!(partition.machine().is_idle() && !partition.is_drained());
+    harness.end_turn(Ok(()));
+    let partition = harness.partition(key);
+    assert!(!partition.machine().is_idle());
+    assert!(partition.state().stop().is_some_and(Stop::copies));
+}
+
+#[tokio::test(start_paused = true)]
+async fn after_a_refusal_control_records_fill_the_hole() {
+    let mut harness = Harness::with_takeover();
+    let key = harness.before_hole(60_000_000);
+    harness.pass(TICK);
+    harness.end_turn(Err(TakeoverError::Refused("no rights".to_owned())));
+    harness.align(key, 10);
+    harness.partition(key).push_hole(60_000_000, LeaderEpoch(1));
+    harness.fill(key);
+    assert!(harness.partition(key).machine().is_filling());
+    let reason = harness.reason(key);
+    assert!(reason.contains("no rights; filling"), "{reason}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_prefix_above_the_limit_jumps_or_waits() {
+    let mut harness = Harness::with_takeover();
+    let key = harness.own(PartitionState::Unknown, PartitionState::LogTruncation);
+    harness.step(key, Step::Reconcile);
+    let find_prefix = |harness: &mut Harness| {
+        harness.align(key, 0);
+        harness.on(key, Event::Compared { unread: true });
+        harness.partition(key).logs_mut().compared(START, 0);
+        harness.step(key, Step::Begin);
+        assert!(harness.with(key, crate::mirror::turns::takes));
+    };
+    find_prefix(&mut harness);
+    let job = harness.partition(key).turn().waiting().unwrap();
+    assert_eq!(
+        (job.end, job.goal, job.records.is_some()),
+        (0, START, false)
+    );
+
+    harness.pass(TICK);
+    harness.end_turn(Err(TakeoverError::Refused("no rights".to_owned())));
+    find_prefix(&mut harness);
+    let partition = harness.partition(key);
+    assert!(!partition.turn().is_led() && partition.state().failure().is_none());
+    assert!(harness.reason(key).contains("no rights"));
+}
