@@ -98,9 +98,8 @@ pub enum Command {
     /// Run the daemon until SIGTERM or SIGINT
     ///
     /// Mirrors all topics that the configuration includes. SIGTERM and SIGINT stop it within 5 seconds, or 13 while it leads
-    /// partitions as a broker; a second signal ends it at once.
-    /// You can kill it at any time: it resumes at the end of the destination logs. It reloads the mirror tables when the
-    /// file changes and on SIGHUP.
+    /// partitions as a broker; a second signal ends it at once. You can kill it at any time: it resumes at the end of the
+    /// destination logs. It reloads the mirror tables when the file changes and on SIGHUP.
     Run(ConfigArgs),
     /// Check the configuration and print the remedy for each obstacle
     ///

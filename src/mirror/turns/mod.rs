@@ -90,8 +90,8 @@ fn job(partition: &Partition, broker: BrokerId, end: i64, cx: &Context) -> Optio
         return jump(prefix.end_offset);
     }
     let (queue, logs) = (partition.queue(), partition.logs());
-    // A stop reads undecided records with its own list of transactions, and a bulk fill must end with an append.
-    if partition.undecided().is_some() || partition.fill_stage().needs_cleaner() {
+    // A stop reads undecided records with its own list of transactions, and a fill with a stage must end as it has begun.
+    if partition.undecided().is_some() || partition.fill_stage() != FillStage::None {
         return None;
     }
     let hole = queue.next_hole().filter(|hole| hole.first_offset == end)?;
