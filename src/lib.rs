@@ -59,6 +59,7 @@
 //! | Producers write to the source after a stop | `sync/source_watch`; `domain/failover/forgotten_producers.rs` decides |
 //! | A switch proves that the copy is complete | `domain/failover/switch.rs`; `sync/switch` does its steps, `domain/shard/switches.rs` records them |
 //! | A gap is filled like a prefix | `mirror/gaps.rs`; `kafka/readers.rs` finds the groups that read the topic |
+//! | Holes of a compacted topic are filled in bulk | `domain/partition/bulk.rs` decides, `scans.rs` beside it waits for the cleaners; `mirror/partition/bulk.rs` writes the stages, `mirror/bulk` sends the requests; `wire/fillers.rs` makes the bytes |
 //! | The topic configs of a bulk fill | `domain/topics/cleaning.rs`; `sync/fill_configs.rs` sets them, `kafka/cleaner.rs` observes the brokers |
 //! | A partition leaves out offsets in a turn as a broker | `mirror/turns` gathers the partitions, `feed.rs` reads the source, `chunks.rs` makes the bytes; `mirror/partition/turn.rs` holds the partition still; `domain/partition/turn_failures.rs` pauses its turns |
 //! | A topic is created | `sync/topics/create.rs` |
@@ -124,7 +125,7 @@
 //! | cursor | the next offset that the destination needs |
 //! | `_end` offset | exclusive: the next offset; `_start` and `first_` are inclusive |
 //! | last stable offset | all transactions of the source below this offset are decided; a fetcher reads nothing beyond it |
-//! | hole, filler | offsets at which consumers of the source see no record; the control record at such an offset |
+//! | hole, filler | offsets at which consumers of the source see no record; the control record at such an offset, or the record without a key of a bulk fill |
 //! | prefix | the offsets in front of a source log that begins above 0 |
 //! | gap | offsets whose records the source removed before they were copied |
 //! | stretch | the prefix, the gap or the holes that lie ahead of a partition |

@@ -13,6 +13,7 @@
 //! another part: this file routes.
 
 mod append;
+mod bulk;
 mod compare;
 mod config_holds;
 mod context;
@@ -46,6 +47,7 @@ use tokio::time::{Instant, sleep_until};
 use tracing::warn;
 
 use self::append::{Appenders, Markers, Reads};
+use self::bulk::Bulks;
 use self::compare::{Aligner, Verifier};
 use self::config_holds::ConfigHolds;
 use self::context::Context;
@@ -97,6 +99,7 @@ struct Mirror {
     verifier: Verifier,
     retention: Retention,
     gaps: Gaps,
+    bulks: Bulks,
     stops: Stops,
     turns: Turns,
     config_holds: ConfigHolds,
@@ -146,6 +149,7 @@ impl Mirror {
             verifier: Verifier::default(),
             retention: Retention::default(),
             gaps: Gaps::default(),
+            bulks: Bulks::default(),
             stops: Stops::default(),
             config_holds: ConfigHolds::default(),
             open_transactions: OpenTransactions::default(),
@@ -235,6 +239,7 @@ impl Mirror {
             self.stops.send(cx, effects);
             self.markers.send(partitions, cx, effects);
             self.aligner.send(partitions, cx, effects);
+            self.bulks.send(partitions, cx, effects);
             self.appenders.send(partitions, memory, cx, effects);
             self.fetchers.send(partitions, memory, cx, effects);
             self.take_steps();
@@ -319,6 +324,7 @@ impl Mirror {
             Step::Begin => retention::begin(partition, cx, effects),
             Step::Copy => {
                 gaps::finish(partition, cx, effects);
+                partition.consider_bulk(cx);
                 partition.on(Event::Copy, cx, effects);
             }
             Step::Advance => match partition.state() {
@@ -343,7 +349,10 @@ impl Mirror {
                     self.follow_source_leaders();
                 }
             }
-            Step::Append => self.appenders.list(partition, cx),
+            Step::Append => {
+                self.bulks.advance(partition, cx, effects);
+                self.appenders.list(partition, cx);
+            }
             Step::WriteState => self.state_writer.wake(key),
             Step::HoldConfigs => self.config_holds.request(&partition.name().topic, cx),
             Step::AllowHoldAgain => self.config_holds.forget(&partition.name().topic),
@@ -474,6 +483,7 @@ impl Mirror {
             Response::OwnEnd(key, end, found) => {
                 gaps::own_end_read(partitions, (key, end), found, cx, effects)
             }
+            Response::Bulk(response) => self.bulks.responded(response, partitions, cx, effects),
             Response::ProducerExpiration(found) => {
                 cx.producer_expiration = Some(found.unwrap_or(PRODUCER_EXPIRATION));
                 self.read_states();
@@ -630,6 +640,7 @@ impl Mirror {
                 effects.step(partition.key(), Step::Append);
             }
         });
+        self.bulks.tick(partitions, keys, cx, effects);
         // Memory may have been freed without a response, or a partition given up.
         self.fetchers.wake_all();
         // The lease may have returned.

@@ -9,6 +9,7 @@ use super::keys::{FetcherKey, LaneKey, MarkerLane, PartitionKey, Tag};
 use super::offsets::NoEnds;
 use crate::coordinator::{Unavailable, WriteResponse};
 use crate::domain::append::{self, EndRead, FillResponse, ProducerEntry};
+use crate::domain::fill::FillStage;
 use crate::domain::partition::{SourceEnds, Undecided};
 use crate::domain::shard::PartitionWrite;
 use crate::domain::state_topic::values::PartitionValue;
@@ -50,6 +51,7 @@ pub(crate) enum Response {
     Readers(Result<Readers, String>),
     /// The end of a stopped log with a gap, and the end of our own batches in it.
     OwnEnd(PartitionKey, i64, Result<i64, String>),
+    Bulk(BulkResponse),
     ProducerExpiration(Option<Duration>),
     /// Empty if the task of the turn panicked.
     TurnEnded(BTreeMap<TopicPartition, TurnOutcome>),
@@ -130,6 +132,16 @@ impl Served {
             batches: 0,
         }
     }
+}
+
+/// A response for bulk fills. An error is the message of a request that failed.
+pub(crate) enum BulkResponse {
+    /// The obstacle of each partition.
+    Checked(Vec<(Tag, Result<Option<String>, String>)>),
+    /// Whether the brokers of these partitions show the configs of the stage.
+    Observed(FillStage, Vec<Tag>, Result<bool, String>),
+    /// The replica at this broker has no filler below this offset.
+    Scanned(Tag, BrokerId, Result<i64, String>),
 }
 
 /// One partition of a Fetch request.

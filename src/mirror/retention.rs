@@ -310,7 +310,7 @@ pub(crate) fn find_missed_deletions(
         let gauge = cx.parts.metrics.uncertain.with_label_values(&labels);
         gauge.set(i64::from(recorded.value().doubts.uncertain_from.is_some()));
         if recorded.data_loss().uncertain_from.is_none()
-            && partition.shown_state() == PartitionState::Mirroring
+            && partition.follows_source()
             // Another owner may have kept up.
             && cx.ownership.holds(name)
         {

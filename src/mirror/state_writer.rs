@@ -87,7 +87,10 @@ impl StateWriter {
         match response {
             Ok(Ok(state_epoch)) => {
                 partition.recorded_mut().accepted(&write, state_epoch);
-                if write.state == Some(PartitionState::LogTruncation) {
+                // The retry of a bulk fill continues the round of an earlier owner.
+                if write.state == Some(PartitionState::LogTruncation)
+                    && !partition.fill_stage().needs_cleaner()
+                {
                     *partition.late_mut() = LateRequests::of_first_owner();
                 }
                 self.wake(partition.key());

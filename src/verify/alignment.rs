@@ -49,6 +49,8 @@ pub(crate) struct Request {
     pub(crate) stopped_ends: Option<Vec<(i32, i64)>>,
     /// True while the partition is stopped. The destination may then have control records in place of records of an open transaction.
     pub(crate) stops: bool,
+    /// True during a bulk fill. The destination may then have fillers in place of holes.
+    pub(crate) has_bulk_fillers: bool,
     pub(crate) timeout: Duration,
 }
 
@@ -74,6 +76,8 @@ pub(crate) struct Agreed {
     pub(crate) source_epoch: LeaderEpoch,
     /// First offset of the source, which may be beyond the destination's end.
     pub(crate) source_log_start_offset: i64,
+    /// The end of the source's log.
+    pub(crate) source_log_end_offset: i64,
     /// First offset of the destination.
     pub(crate) destination_log_start_offset: i64,
     /// The end of the source's log, if the destination has only control records of a stop from there on.
@@ -270,6 +274,7 @@ impl Request {
         let mut agreed = Agreed {
             source_epoch: LeaderEpoch::NONE,
             source_log_start_offset: ends.source_log_start_offset,
+            source_log_end_offset: ends.source_log_end_offset,
             destination_log_start_offset: start,
             destination_log_end_offset: end,
             source_ends_at: None,
@@ -569,7 +574,8 @@ impl Request {
         // The first batch of the source may begin far below the window.
         let source_bytes = window.stored_bytes().saturating_mul(2);
         let destination = window.batches;
-        let mut compared = Compared::new(compacted, self.stops, self.shared);
+        let mut compared = Compared::new(compacted, self.stops, self.shared)
+            .with_bulk_fillers(self.has_bulk_fillers);
         let source = self.reader(&self.source, window.from);
         let mut source = source.expecting(source_bytes);
         let mut theirs = destination.into_iter();
@@ -605,7 +611,8 @@ impl Request {
         let mut source = self.reader(&self.source, from).sparing();
         let mut destination = self.reader(&self.destination, from);
         let mut ownership = self.ownership();
-        let mut compared = Compared::new(compacted, self.stops, self.shared);
+        let mut compared = Compared::new(compacted, self.stops, self.shared)
+            .with_bulk_fillers(self.has_bulk_fillers);
         let mut next = destination.next().await?;
         while let Some(batch) = source.next().await? {
             while let Some(theirs) =

@@ -11,6 +11,7 @@ use crate::kafka::cluster::Side;
 use crate::kafka::comparer::Comparer;
 use crate::kafka::reader::VisibleBatch;
 use crate::kafka::record_format::describe;
+use crate::wire::fillers::is_filler;
 use crate::wire::records::Record;
 
 /// True if only one side has the record.
@@ -58,7 +59,9 @@ pub(super) struct Compared {
     /// The first record at the offset of an aborted record or a client's control record of the source. No later record explains it: the
     /// source can lose the commit marker of a copied transaction, and keep the records in between.
     contradicted: Option<Unmatched>,
-    /// The offsets of truemirror's control records at the destination, as far as they were read and not passed.
+    /// The destination may have the fillers of a bulk fill, which count as no records.
+    has_bulk_fillers: bool,
+    /// The offsets of truemirror's fillers at the destination, as far as they were read and not passed.
     fillers: VecDeque<Range<i64>>,
     /// The source has a record at the offset of such a filler.
     has_filled_record: bool,
@@ -80,6 +83,7 @@ impl Compared {
             never_had: VecDeque::new(),
             unmatched: None,
             contradicted: None,
+            has_bulk_fillers: false,
             fillers: VecDeque::new(),
             has_filled_record: false,
             is_proved: false,
@@ -93,6 +97,13 @@ impl Compared {
         }
     }
 
+    pub(super) fn with_bulk_fillers(self, has_bulk_fillers: bool) -> Self {
+        Self {
+            has_bulk_fillers,
+            ..self
+        }
+    }
+
     pub(super) fn take_destination(&mut self, batch: VisibleBatch) {
         self.destination_end = batch.end_offset;
         let producer_id = batch.producer_id;
@@ -103,22 +114,26 @@ impl Compared {
             self.never_had
                 .push_back(batch.base_offset..batch.end_offset);
         } else if batch.aborts.is_some() {
-            // A large aborted transaction leaves a long run of fillers.
-            match self.fillers.back_mut() {
-                Some(run) if run.end == batch.base_offset => run.end = batch.end_offset,
-                _ => self.fillers.push_back(batch.base_offset..batch.end_offset),
-            }
+            self.note_fillers(batch.base_offset..batch.end_offset);
         }
         let is_hidden = batch.transactional && batch.records.is_empty();
         if let Some(filled) = self.filled.as_mut().filter(|_| is_hidden) {
             filled.extend(batch.base_offset..batch.end_offset);
         }
-        self.destination.extend(
-            batch
-                .records
-                .into_iter()
-                .map(|record| (record, producer_id)),
-        );
+        for record in batch.records {
+            match self.has_bulk_fillers && is_filler(&record) {
+                true => self.note_fillers(record.offset..record.offset.saturating_add(1)),
+                false => self.destination.push_back((record, producer_id)),
+            }
+        }
+    }
+
+    /// A large aborted transaction or a wide hole leaves a long run of fillers.
+    fn note_fillers(&mut self, offsets: Range<i64>) {
+        match self.fillers.back_mut() {
+            Some(run) if run.end == offsets.start => run.end = offsets.end,
+            _ => self.fillers.push_back(offsets),
+        }
     }
 
     /// Compares a batch of the source. The destination must have been read up to the end of this batch.
@@ -366,6 +381,24 @@ mod tests {
             .iter()
             .find_map(|batch| compared.take_source(batch.clone()));
         found.or_else(|| compared.finish())?.diverged_at()
+    }
+
+    #[test]
+    fn the_fillers_of_a_bulk_fill_are_no_records() {
+        for (has_bulk_fillers, expected) in [(true, None), (false, Some(0))] {
+            let mut filler = record(0, "a");
+            filler.records[0].key = None;
+            let mut compared =
+                Compared::new(false, false, Shared::default()).with_bulk_fillers(has_bulk_fillers);
+            compared.take_destination(filler);
+            compared.take_destination(record(1, "a"));
+            let source = [aborted(0), record(1, "a")];
+            let found = source
+                .into_iter()
+                .find_map(|batch| compared.take_source(batch));
+            let found = found.or_else(|| compared.finish());
+            assert_eq!(found.and_then(|found| found.diverged_at()), expected);
+        }
     }
 
     #[test]

@@ -48,6 +48,7 @@ impl BothTopics<'_> {
             shared: own,
             stopped_ends: stopped_ends(shared, policy),
             stops: false,
+            has_bulk_fillers: state.fill_stage.needs_cleaner(),
             timeout,
         };
         Box::pin(align(request)).await

@@ -90,7 +90,7 @@ fn run<'a>(batches: impl Iterator<Item = &'a RawBatch>, limit_bytes: usize) -> V
 }
 
 /// Appends the records of `batch`, with new frames, to the records that `joined` describes. `None` if they do not follow the format.
-fn put_records(
+pub(super) fn put_records(
     out: &mut Vec<u8>,
     mut records: &[u8],
     batch: &RawBatch,
@@ -122,7 +122,7 @@ fn put_records(
 }
 
 /// The length of a number as [`put_varint`] writes it.
-fn varint_bytes(value: i64) -> usize {
+pub(super) fn varint_bytes(value: i64) -> usize {
     let bits = u64::BITS - ((value << 1) ^ (value >> 63)).leading_zeros();
     usize::try_from(bits.div_ceil(7).max(1)).unwrap_or(0)
 }

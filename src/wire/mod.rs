@@ -10,6 +10,7 @@ pub mod empties;
 pub mod encode;
 pub mod epochs_record;
 pub mod error_code;
+pub(crate) mod fillers;
 pub mod frame;
 mod group_record;
 pub mod history_record;

@@ -99,6 +99,8 @@ pub(crate) struct Now<'a, T> {
     pub(crate) is_failure_outdated: bool,
     /// False while the mirror begins or ends.
     pub(crate) may_start: bool,
+    /// The log may have fillers that consumers can see, or may soon get them.
+    pub(crate) fills_in_bulk: bool,
 }
 
 /// The work that follows an event, in order.

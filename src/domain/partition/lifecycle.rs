@@ -292,6 +292,19 @@ impl<T: TimePoint> Lifecycle<T> {
                 self.state = State::aligning();
                 vec![Effect::Restart]
             }
+            State::Aligning { .. }
+                if now.fills_in_bulk && recorded.state == PartitionState::LogTruncation =>
+            {
+                self.state = self.state.copying();
+                vec![Effect::Fetch, Effect::Append]
+            }
+            // The owner forgets its comparison with this write, so it starts again.
+            State::Aligning { .. }
+                if now.fills_in_bulk && recorded.state == PartitionState::Failed =>
+            {
+                self.state = State::Resting;
+                vec![Effect::EndWork, write(PartitionState::LogTruncation)]
+            }
             State::Aligning { .. } if recorded.state != PartitionState::Mirroring => {
                 vec![write(PartitionState::Mirroring)]
             }
@@ -539,7 +552,8 @@ impl<T: TimePoint> Lifecycle<T> {
         };
         let is_countable =
             before != PartitionState::Failed || knows_failure || self.differs_from.is_some();
-        let is_aligned = now.machine.is_positioned() && now.is_held();
+        let has_fillers = now.recorded.value().fill_stage.needs_cleaner();
+        let is_aligned = now.machine.is_positioned() && now.is_held() && !has_fillers;
         // Only a request during the stop shows that the source is gone. A log with visible fillers takes no further record.
         let may_catch_up = now.recorded.value().fill_stage == FillStage::None;
         self.state = self
@@ -669,6 +683,7 @@ mod tests {
             destination_topic_id: topic.destination_topic_id,
             is_failure_outdated: false,
             may_start: true,
+            fills_in_bulk: false,
         };
         let mut lifecycle = Lifecycle::new(0.5);
         lifecycle.set_state(state);

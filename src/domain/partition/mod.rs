@@ -8,9 +8,10 @@
 //! ```
 //!
 //! A state is written before its effect: copying begins when the state topic has MIRRORING, and ends when it has PAUSING or STOPPING.
-//! FAILED is the exception: the partition stands still first.
+//! FAILED is the exception: the partition stands still first. A bulk fill (`bulk.rs`) copies while the state topic has LOG_TRUNCATION.
 
 mod beginning;
+mod bulk;
 mod events;
 mod failure;
 mod late;
@@ -20,6 +21,7 @@ mod progress;
 mod reading;
 mod recorded;
 pub mod retry;
+mod scans;
 mod state;
 mod stop;
 mod turn_failures;
@@ -27,6 +29,7 @@ mod undecided;
 mod waits;
 
 pub use beginning::{Beginning, Prefix};
+pub(crate) use bulk::{Bulk, BulkInputs, BulkTask, Gate, Work};
 pub(crate) use events::{Effect, Event, FailureReport, Now, Report, Shortfall};
 pub use failure::{Cause, Failure, Recovery};
 pub(crate) use late::{LEASE_GRACE, LateRequests, LogAtStop};

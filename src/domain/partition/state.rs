@@ -180,7 +180,14 @@ impl<T: TimePoint> State<T> {
                 ..
             } => recorded,
             Self::Aligning { .. } => PartitionState::LogTruncation,
-            Self::Copying { .. } if recorded == PartitionState::EpochFencing => recorded,
+            Self::Copying { .. }
+                if matches!(
+                    recorded,
+                    PartitionState::EpochFencing | PartitionState::LogTruncation
+                ) =>
+            {
+                recorded
+            }
             Self::Copying { .. } => PartitionState::Mirroring,
             Self::Draining {
                 after: After::Pause,
@@ -227,6 +234,7 @@ impl<T: TimePoint> State<T> {
             Self::Aligning { unread, prefix, .. } if before == PartitionState::LogTruncation => {
                 (is_aligned && prefix.is_none(), *unread && prefix.is_some())
             }
+            Self::Copying { .. } if before == PartitionState::LogTruncation => (is_aligned, false),
             _ => {
                 let copied = [PartitionState::Mirroring, PartitionState::EpochFencing];
                 (copied.contains(&before), false)
@@ -491,6 +499,7 @@ mod tests {
             (State::Unknown, LogTruncation, false, false),
             (failed(Recovery::Operator, false), Mirroring, false, false),
             (State::aligning(), LogTruncation, true, false),
+            (State::aligning().copying(), LogTruncation, true, false),
             (State::aligning(), Mirroring, true, false),
             (filling(true), LogTruncation, false, true),
             (filling(false), LogTruncation, false, false),
@@ -526,6 +535,11 @@ mod tests {
             (State::Resting, S::Paused, S::Paused),
             (State::aligning(), S::Mirroring, S::LogTruncation),
             (State::aligning().copying(), S::Mirroring, S::Mirroring),
+            (
+                State::aligning().copying(),
+                S::LogTruncation,
+                S::LogTruncation,
+            ),
             (
                 State::aligning().copying(),
                 S::EpochFencing,

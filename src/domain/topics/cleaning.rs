@@ -50,8 +50,8 @@ const LONGEST_BACKOFF_MS: i64 = 300_000;
 pub(crate) fn stage_configs(stage: FillStage) -> &'static [(&'static str, &'static str)] {
     match stage {
         FillStage::None | FillStage::Prefix => &[],
-        // A compacted topic refuses records without a key.
-        FillStage::Filling => &[(POLICY, "delete")],
+        // A compacted topic refuses records without a key. A segment that began near the end of the fill could be too young to roll.
+        FillStage::Filling => &[(POLICY, "delete"), (SEGMENT_MS, "9223372036854775807")],
         FillStage::Closing => &[
             (POLICY, COMPACTED),
             (DIRTY_RATIO, "0"),
@@ -282,12 +282,13 @@ mod tests {
             (
                 FillStage::Filling,
                 &usual,
-                "cleanup.policy=delete".to_owned(),
+                "cleanup.policy=delete segment.ms=9223372036854775807".to_owned(),
             ),
             (
                 FillStage::Filling,
                 &closing,
-                format!("cleanup.policy=delete {back}"),
+                format!("cleanup.policy=delete {back}")
+                    .replace("segment.ms=", "segment.ms=9223372036854775807"),
             ),
             (FillStage::Cleaning, &closing, "segment.ms=60000".to_owned()),
             (FillStage::None, &closing, back.to_owned()),

@@ -58,7 +58,12 @@ pub(super) fn queue_prefix(
     if turns::takes(partition, cx, effects) || gaps::takes(partition, cx, effects) {
         return;
     }
-    let (config, now_ms) = (partition.machine().config(), (cx.parts.wall_clock_ms)());
+    // A bulk fill ends with an old record, which rolls a segment only if the segment begins with an older one.
+    let timestamp = match partition.bulk().is_wanted() {
+        true => 0,
+        false => (cx.parts.wall_clock_ms)(),
+    };
+    let config = partition.machine().config();
     let (depth, batch_bytes, queue) = (
         config.max_in_flight,
         config.max_batch_bytes,
@@ -69,7 +74,7 @@ pub(super) fn queue_prefix(
             queue.reading().offset,
             prefix.end_offset,
             batch_bytes,
-            now_ms,
+            timestamp,
         ) {
             Ok(batch) => queue.push(Queued::new(batch, Arc::new(memory.hold(broker, 0)))),
             Err(error) => {

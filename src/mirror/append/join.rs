@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use crate::domain::append::Span;
+use crate::domain::partition::Gate;
 use crate::domain::types::{BrokerId, Codec};
 use crate::mirror::memory::Memory;
 use crate::mirror::partition::{Partition, Queued};
@@ -43,10 +44,14 @@ pub(super) fn join_next(
         .min(request_bytes)
         .min(partition.machine().config().max_batch_bytes)
         .min(memory.free_bytes(broker));
+    let end_offset = match partition.bulk().gate() {
+        Gate::Bulk { end_offset, .. } => end_offset,
+        Gate::Open | Gate::Shut | Gate::Closing { .. } => i64::MAX,
+    };
     let batches = partition
         .queue()
         .batches()
-        .take_while(|batch| is_worth_joining(batch));
+        .take_while(|batch| is_worth_joining(batch) && batch.header.end_offset() <= end_offset);
     let (batch, count) = join(batches, limit_bytes)?;
     let held = Arc::new(memory.hold(broker, batch.bytes.len()));
     let mut joined = Queued::new(batch, held);

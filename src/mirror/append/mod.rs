@@ -23,6 +23,7 @@ pub(super) use self::leaders::{follow_leaders, give_up_responses, resumed};
 pub(super) use self::markers::Markers;
 use self::produce::REQUEST_BYTES;
 pub(super) use self::reads::{Reads, log_end_read, read_producer_expiration};
+use super::bulk;
 use super::context::Context;
 use super::effects::{Effects, Step};
 use super::keys::LaneKey;
@@ -158,6 +159,10 @@ impl Appenders {
                     break;
                 }
                 self.rate_limit.count(bytes);
+                // Other work comes first. The response wakes the lane again.
+                if draft.has_encoded {
+                    break;
+                }
             }
         }
     }
@@ -190,7 +195,10 @@ impl Appenders {
             };
             match outcome.response {
                 // Its batches go one by one next. The batch at fault is refused again, and counted.
-                Response::Refused(_) if sent.is_joined => {}
+                Response::Refused(_) if sent.is_joined => {
+                    let message = outcome.message.as_deref().or_else(|| outcome.code.name());
+                    bulk::refused(partition, message.unwrap_or("unknown error"), cx);
+                }
                 Response::Transient(_) | Response::Refused(_) => {
                     cx.count(
                         &metrics.append_errors,

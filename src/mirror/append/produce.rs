@@ -15,6 +15,7 @@ use crate::domain::error_chain::chain;
 use crate::domain::types::TopicId;
 use crate::kafka::append::classify;
 use crate::kafka::connection::{Connection, RequestError};
+use crate::mirror::bulk::{Front, bulk_next};
 use crate::mirror::context::Context;
 use crate::mirror::effects::Effects;
 use crate::mirror::keys::{LaneKey, PartitionKey};
@@ -43,6 +44,8 @@ pub(super) struct Draft {
     pub(super) replicated: Request,
     /// Partitions whose next entry is a hole.
     pub(super) holes: Vec<PartitionKey>,
+    /// A batch of a bulk fill was encoded for it.
+    pub(super) has_encoded: bool,
 }
 
 /// Takes the next batch of every listed partition that may send a batch.
@@ -87,6 +90,15 @@ pub(super) fn draft(
         if partition.destination().lane_losses() != lane.losses() {
             partition.drive(effects, AppendMachine::leader_moved);
             continue;
+        }
+        match bulk_next(partition, memory, broker, !draft.has_encoded, cx, effects) {
+            Front::Plain => {}
+            Front::Encoded => draft.has_encoded = true,
+            Front::Later => {
+                again.push(key);
+                continue;
+            }
+            Front::Held => continue,
         }
         if partition.queue().next_hole().is_some() && partition.machine().in_flight() == 0 {
             draft.holes.push(key);

@@ -127,6 +127,7 @@ fn request(partition: &Partition, end: i64, cx: &Context) -> Request {
         shared,
         stopped_ends: partition.stopped_ends(shared.stopped_end() == Some(end), cx),
         stops: partition.state().stop().is_some(),
+        has_bulk_fillers: partition.fill_stage().needs_cleaner(),
         timeout: cx.parts.request_timeout,
     }
 }

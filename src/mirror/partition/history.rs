@@ -5,6 +5,7 @@ use tracing::warn;
 use super::Partition;
 use crate::coordinator::Earlier;
 use crate::domain::failback::history::{OwnRound, behind_stop, stopped_ends};
+use crate::domain::fill::FillStage;
 use crate::domain::records::align::Shared;
 use crate::domain::shard::PartitionWrite;
 use crate::domain::state_topic::state::PartitionState;
@@ -52,6 +53,7 @@ impl Partition {
             agreed.source_log_start_offset,
             agreed.destination_log_start_offset,
         );
+        self.bulk.compared(agreed.source_log_end_offset);
         let log_end = agreed.destination_log_end_offset;
         let left_out = agreed.left_out.iter().map(|one| one.first_offset).min();
         self.queue.agreed(agreed.source_epoch, agreed.left_out);
@@ -91,7 +93,9 @@ impl Partition {
             self.own.differs_at(divergence.offset);
         }
         write.history = self.own.round(ids);
-        if write.state == Some(PartitionState::Mirroring) {
+        let copies_in_bulk =
+            write.fill_stage.is_some_and(FillStage::needs_cleaner) && self.state().copies();
+        if write.state == Some(PartitionState::Mirroring) || copies_in_bulk {
             write.adopted_below = write.history.map(|round| round.written_from);
         }
         if let Some(last) = write.last_mirror {

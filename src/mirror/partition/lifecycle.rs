@@ -35,6 +35,7 @@ impl Partition {
             destination_topic_id: self.destination_topic_id,
             is_failure_outdated: self.is_failure_outdated(cx),
             may_start: cx.producer_expiration.is_some() && !cx.is_ending,
+            fills_in_bulk: self.bulk.is_wanted(),
         };
         for effect in self.lifecycle.on(event, &now) {
             self.carry_out(effect, cx, effects);
@@ -231,11 +232,15 @@ impl Partition {
             is_producer_known: self.machine.is_producer_known((cx.parts.wall_clock_ms)()),
             member_lost_at: cx.members.lost_at(),
         };
-        if !self.late.can_land(&log) {
-            return self.drive(effects, AppendMachine::check_end);
-        }
+        // Only an append rolls the last segment with fillers.
+        let has_fillers = self.recorded.value().fill_stage.needs_cleaner();
+        let cause = match (has_fillers, self.late.can_land(&log)) {
+            (true, _) => "the cleaner must remove the fillers of a bulk fill",
+            (false, true) => "an earlier request can still arrive",
+            (false, false) => return self.drive(effects, AppendMachine::check_end),
+        };
         let (topic, partition) = (&self.name.topic, self.name.partition);
-        info!(mirror = %cx.name, %topic, partition, offset = log.end, "an earlier request can still arrive, so the stop writes a control record");
+        info!(mirror = %cx.name, %topic, partition, offset = log.end, "{cause}, so the stop writes a control record");
         self.drive(effects, AppendMachine::fence);
     }
 
@@ -257,7 +262,7 @@ impl Partition {
         }
     }
 
-    fn report(&mut self, report: Report<Instant>, cx: &Context, effects: &mut Effects) {
+    pub(super) fn report(&mut self, report: Report<Instant>, cx: &Context, effects: &mut Effects) {
         if let Report::Stopped { end, .. } = report {
             self.warn_of_missing(end, cx);
             effects.step(self.key(), Step::Trim);

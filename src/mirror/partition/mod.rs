@@ -1,6 +1,7 @@
 //! The partitions that this process mirrors. A [`Partition`] joins the pieces of one partition, and each piece owns its state. Must not
 //! send a request.
 
+mod bulk;
 mod data_loss;
 mod destination_leader;
 mod fill;
@@ -39,7 +40,7 @@ use crate::domain::append::{
 use crate::domain::failback::history::OwnRound;
 use crate::domain::fill::FillStage;
 use crate::domain::partition::{
-    LateRequests, Lifecycle, Logs, Motion, Progress, Recorded, State, Trim, Undecided,
+    Bulk, Gate, LateRequests, Lifecycle, Logs, Motion, Progress, Recorded, State, Trim, Undecided,
 };
 use crate::domain::state_topic::state::PartitionState;
 use crate::domain::state_topic::values::MirrorPartition;
@@ -77,6 +78,7 @@ pub(crate) struct Partition {
     progress: Progress<Instant>,
     left_behind: Option<LeftBehind>,
     gap: Gap,
+    bulk: Bulk<Instant>,
     samples: Samples,
     turn: Turn,
     metrics: PartitionMetrics,
@@ -125,6 +127,7 @@ impl Partition {
             progress: Progress::new(Instant::now()),
             left_behind: None,
             gap: Gap::default(),
+            bulk: Bulk::new(),
             samples: Samples::default(),
             turn: Turn::default(),
             metrics,
@@ -310,6 +313,7 @@ impl Partition {
         self.logs.removed_below = None;
         self.source.set_delayed(false);
         self.queue = Queue::new(self.queue.cursor_epoch());
+        self.bulk.end();
     }
 
     /// Drops the queue to free its memory. The batches are fetched again from the machine's cursor, or from the end of the hole that it
@@ -328,8 +332,13 @@ impl Partition {
     /// A partition that cannot append for some time drops its queue. A hole stays if this process may not fill it now.
     pub(crate) fn free_stalled_queue(&mut self, now: Instant) {
         let cursor = self.machine.cursor();
-        let comes_first =
-            cursor.is_none() || self.machine.in_flight() > 0 || self.queue.next_hole().is_some();
+        let is_held_back = match self.bulk.gate() {
+            Gate::Shut => true,
+            // A hole goes out together with the batches behind it.
+            Gate::Bulk { .. } => false,
+            Gate::Open | Gate::Closing { .. } => self.queue.next_hole().is_some(),
+        };
+        let comes_first = cursor.is_none() || self.machine.in_flight() > 0 || is_held_back;
         let is_stalled = comes_first || self.source.unconfirmed_since().is_some();
         self.queue.check_stall(is_stalled, comes_first, cursor, now);
     }
@@ -369,6 +378,12 @@ impl Partition {
     /// True if the destination has all records of the source up to the machine's cursor, and must keep them.
     pub(crate) fn is_copied(&self) -> bool {
         self.shown_state() == PartitionState::Mirroring && self.machine.is_positioned()
+    }
+
+    /// True if the partition copies the source's records, so that it has a lag.
+    pub(crate) fn follows_source(&self) -> bool {
+        self.shown_state() == PartitionState::Mirroring
+            || self.bulk.is_running() && self.state().copies()
     }
 
     /// True if fetched batches may be appended. A new leader of the source must first confirm the copied records.
@@ -463,7 +478,7 @@ impl Partition {
 
     /// A source that was silent for longer than `long_poll` may have newer records.
     pub(crate) fn update_lag(&mut self, now: Instant, long_poll: Duration) {
-        if self.shown_state() == PartitionState::Mirroring
+        if self.follows_source()
             && let (Some(source), Some(copied)) =
                 (self.logs.source_ends, self.logs.destination_high_watermark)
         {

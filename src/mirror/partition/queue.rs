@@ -25,6 +25,8 @@ pub(crate) struct Queued {
     pub(crate) span: Span,
     pub(crate) batch: RawBatch,
     pub(crate) held: Arc<Held>,
+    /// The number of its offsets that a bulk fill has taken with fillers.
+    pub(crate) fillers: u64,
 }
 
 impl Queued {
@@ -37,7 +39,12 @@ impl Queued {
             size_bytes: header.size_bytes,
             batches: 1,
         };
-        Self { span, batch, held }
+        Self {
+            span,
+            batch,
+            held,
+            fillers: 0,
+        }
     }
 }
 
@@ -62,7 +69,7 @@ pub(crate) enum Entry {
 }
 
 impl Entry {
-    fn first_offset(&self) -> i64 {
+    pub(crate) fn first_offset(&self) -> i64 {
         match self {
             Self::Batch(queued) => queued.span.first_offset,
             Self::Hole(hole) => hole.first_offset,
@@ -213,6 +220,10 @@ impl Queue {
         self.entries.front()
     }
 
+    pub(crate) fn entries(&self) -> impl Iterator<Item = &Entry> {
+        self.entries.iter()
+    }
+
     /// The batches in front of the next hole.
     pub(crate) fn batches(&self) -> impl Iterator<Item = &RawBatch> {
         self.entries.iter().map_while(|next| match next {
@@ -336,6 +347,21 @@ impl Queue {
         self.entries.push_front(Entry::Batch(joined));
     }
 
+    /// Puts a batch with fillers in the place of its offsets. It can end inside of a hole.
+    pub(crate) fn replace_front(&mut self, filled: Queued) {
+        let end_offset = filled.span.end_offset;
+        while self
+            .front()
+            .is_some_and(|next| next.end_offset() <= end_offset)
+        {
+            self.pop();
+        }
+        if let Some(Entry::Hole(hole)) = self.entries.front_mut() {
+            hole.first_offset = hole.first_offset.max(end_offset);
+        }
+        self.join(0, filled);
+    }
+
     /// Moves the first batch to the batches in flight.
     pub(crate) fn send(&mut self) {
         self.flow = Flow::Free;
@@ -366,13 +392,16 @@ impl Queue {
             .front()
             .is_some_and(|sent| sent.span.end_offset <= end_offset)
         {
-            let Some(Queued { span, .. }) = self.in_flight.pop_front() else {
+            let Some(Queued { span, fillers, .. }) = self.in_flight.pop_front() else {
                 break;
             };
             let offsets = span.end_offset.saturating_sub(span.first_offset);
             let offsets = u64::try_from(offsets).unwrap_or(0);
             let bytes = u64::try_from(span.size_bytes).unwrap_or(0);
-            counted.records = counted.records.saturating_add(offsets);
+            counted.records = counted
+                .records
+                .saturating_add(offsets.saturating_sub(fillers));
+            counted.filled = counted.filled.saturating_add(fillers);
             counted.bytes = counted.bytes.saturating_add(bytes);
             let batches = u64::from(span.batches);
             counted.batches = counted.batches.saturating_add(batches);
@@ -438,6 +467,11 @@ impl Queue {
         } else if let Some(cursor) = cursor {
             self.reading = Reading::at(cursor, self.cursor_epoch);
         }
+    }
+
+    /// The appends can go on, so a dropped queue is fetched again.
+    pub(super) fn end_stall(&mut self) {
+        self.flow = Flow::Free;
     }
 
     /// Frees the memory of a queue that stands still for too long. If `comes_first`, something in front of the batches has to be done before

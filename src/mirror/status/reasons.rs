@@ -9,7 +9,7 @@ use tokio::time::Instant;
 use crate::domain::append::ResumeCause;
 use crate::domain::failback::history::behind_stop;
 use crate::domain::fill::progress;
-use crate::domain::partition::{Failure, State};
+use crate::domain::partition::{Failure, Gate, State};
 use crate::domain::state_topic::state::PartitionState;
 use crate::domain::status::PartitionStatus;
 use crate::domain::topics::read_only::LIFTING;
@@ -98,6 +98,7 @@ fn waits_for(partition: &Partition, now: Instant, cx: &Context) -> Option<String
         .map(|failure| failure.reason.clone());
     failure
         .or_else(|| turn(partition, now))
+        .or_else(|| bulk_fill(partition, now, cx))
         .or_else(|| partition.gap_reason(now))
         .or_else(|| filling(partition, now))
         .or_else(|| match partition.shown_state() {
@@ -139,6 +140,32 @@ fn turn(partition: &Partition, now: Instant) -> Option<String> {
         .into_iter()
         .flatten()
         .reduce(|first, second| format!("{first}; {second}"))
+}
+
+/// The progress of a bulk fill, or the reason why control records do its work.
+fn bulk_fill(partition: &Partition, now: Instant, cx: &Context) -> Option<String> {
+    if partition.state().incomparable().is_some() {
+        return None;
+    }
+    let obstacle = partition.bulk_obstacle(cx);
+    let obstacle =
+        obstacle.map(|text| format!("control records fill the holes, which is slow: {text}"));
+    let progress = partition.bulk().reason(now);
+    if progress.is_none() && obstacle.is_none() {
+        return None;
+    }
+    let is_blocked = partition.stands_still()
+        && partition.bulk().gate() != Gate::Shut
+        && partition.state().copies()
+        && partition.lag_records() > Some(0);
+    let blocker = is_blocked.then(|| blocker(partition, cx));
+    let parts = [
+        progress.or_else(|| filling(partition, now)),
+        blocker,
+        obstacle,
+    ];
+    let parts: Vec<_> = parts.into_iter().flatten().collect();
+    Some(parts.join("; "))
 }
 
 /// A loss of the copy, or the cause of a lag.

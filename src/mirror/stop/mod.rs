@@ -73,6 +73,8 @@ pub(super) fn inputs(
     let (now, machine, name) = (Instant::now(), partition.machine(), partition.name());
     let found = cx.parts.destination.leaders().topic_id(&name.topic);
     let can_append = machine.cursor().is_some() || partition.state().incomparable().is_some();
+    // The control record waits until it rolls the segment, and the end of the stop waits for the cleaner.
+    let has_fillers = partition.fill_stage().needs_cleaner();
     StopInputs {
         now,
         copied: machine.acknowledged_end(),
@@ -87,8 +89,11 @@ pub(super) fn inputs(
             .source()
             .is_silent(now, cx.parts.config.fetch.max_wait)
             || source_liveness::is_dead(cx),
-        high_watermark: partition.logs().destination_high_watermark,
-        may_decide: cx.ownership.holds(name),
+        high_watermark: partition
+            .logs()
+            .destination_high_watermark
+            .filter(|_| !has_fillers),
+        may_decide: cx.ownership.holds(name) && (!has_fillers || partition.bulk().may_fence()),
         is_same_topic: sight(partition.destination_topic_id(), Some(found), 0)
             == TopicIdentity::Same,
         may_write: partition.recorded().is_settled_at(PartitionState::Stopping)

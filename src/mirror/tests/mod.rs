@@ -338,6 +338,7 @@ impl Harness {
             source_ends_at: None,
             source_epoch: LeaderEpoch(1),
             source_log_start_offset: 0,
+            source_log_end_offset: end,
             destination_log_start_offset: 0,
             unread: false,
             left_out: Vec::new(),

@@ -1,0 +1,759 @@
+//! The bulk fill of a compacted partition in its owner: the next task, from the recorded [`FillStage`] and the facts. Must not do the tasks.
+//!
+//! ```text
+//! None ──first response──► Filling ──goal──► Closing ──one append──► Cleaning ──no replica has a filler──► None
+//!   └──► MIRRORING            a stop: Closing, and its control record is the append                 with MIRRORING
+//! ```
+//!
+//! The recorded stage is the truth. Everything here is forgotten with the append machine, and found again.
+
+use std::ops::{Range, Sub};
+use std::time::Duration;
+
+use super::scans::Scans;
+use super::stop::TimePoint;
+use crate::domain::append::Span;
+use crate::domain::fill::{FillStage, progress};
+use crate::domain::types::BrokerId;
+
+/// The pause between two requests for the configs. It is shorter than a tick.
+const OBSERVE_PAUSE: Duration = Duration::from_millis(250);
+
+/// The pause after a check without a response.
+const CHECK_PAUSE: Duration = Duration::from_secs(2);
+
+/// Checks without a response for this time are an obstacle.
+const CHECK_LIMIT: Duration = Duration::from_secs(60);
+
+/// After this many refused batches, control records fill the remaining holes.
+const REFUSALS: u32 = 3;
+
+/// The entries of the queue that may be appended now.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Gate {
+    /// All entries, with control records for holes.
+    Open,
+    Shut,
+    /// The offsets below `end_offset`, with fillers of this `timestamp` for holes.
+    Bulk {
+        end_offset: i64,
+        timestamp: i64,
+    },
+    /// Only the batch or the control record at `offset`. It rolls the segment.
+    Closing {
+        offset: i64,
+    },
+}
+
+/// The work of a partition, as far as it matters to a bulk fill.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Work {
+    Other,
+    /// It copies records, and the state topic has LOG_TRUNCATION.
+    Copies,
+    Stops,
+}
+
+/// The facts that decide the next task. `T` is a point in time.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct BulkInputs<'a, T> {
+    pub(crate) now: T,
+    pub(crate) work: Work,
+    pub(crate) stage: FillStage,
+    /// This process has the lease, and no write of the partition's state is waiting or in flight.
+    pub(crate) may_write: bool,
+    /// The method is `"append"`.
+    pub(crate) is_allowed: bool,
+    /// The holes ahead are worth a bulk fill.
+    pub(crate) is_worthwhile: bool,
+    /// The destination topic is still the mirrored topic.
+    pub(crate) is_same_topic: bool,
+    /// The start of the destination's log, or a lower offset.
+    pub(crate) start: i64,
+    /// The end of the acknowledged offsets, if the append machine knows where the log ends.
+    pub(crate) copied: Option<i64>,
+    /// No response of the destination is awaited.
+    pub(crate) is_drained: bool,
+    pub(crate) is_replicated: bool,
+    /// The end of the log, once a stop has written its control record or the destination has refused it.
+    pub(crate) stopped_end: Option<i64>,
+    /// The source's last stable offset.
+    pub(crate) source_end: Option<i64>,
+    pub(crate) has_entries: bool,
+    /// The first batch of the queue, also behind a hole.
+    pub(crate) next_batch: Option<Span>,
+    pub(crate) replicas: &'a [BrokerId],
+}
+
+/// The next task of a bulk fill.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum BulkTask {
+    /// A response or the next tick is awaited.
+    Wait,
+    /// Look for an obstacle. The fill would end at `end_offset`, and its first batch has this `timestamp`.
+    Check {
+        end_offset: i64,
+        timestamp: i64,
+    },
+    /// Find out whether the brokers show the configs of this stage.
+    Observe(FillStage),
+    /// Find the first filler of these replicas.
+    Scan(Vec<(BrokerId, Range<i64>)>),
+    Write(FillStage),
+    /// Write MIRRORING, without a stage.
+    Mirror,
+}
+
+/// The offsets of a fill.
+#[derive(Clone, Copy, Debug)]
+struct Goal<T> {
+    first_offset: i64,
+    /// The source's last stable offset at the first response.
+    end_offset: i64,
+    /// The time of the source's first batch.
+    timestamp: Option<i64>,
+    since: T,
+}
+
+/// The check or the observation of a stage.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Request<T> {
+    Due,
+    InFlight,
+    Paused { until: T },
+}
+
+/// The bulk fill of one partition. `T` is a point in time.
+#[derive(Debug)]
+pub(crate) struct Bulk<T> {
+    /// The end of the source's log at the last comparison.
+    compared_source_end: i64,
+    /// The partition copies under LOG_TRUNCATION.
+    is_wanted: bool,
+    /// Why control records fill the holes.
+    obstacle: Option<String>,
+    /// Most partitions have none.
+    run: Option<Box<Run<T>>>,
+}
+
+#[derive(Debug)]
+struct Run<T> {
+    work: Work,
+    stage: FillStage,
+    gate: Gate,
+    /// The partition goes on to MIRRORING without a further fill.
+    is_declined: bool,
+    refusals: u32,
+    goal: Option<Goal<T>>,
+    copied: i64,
+    request: Request<T>,
+    /// Why the last request failed.
+    error: Option<String>,
+    /// The check has found no obstacle, or the brokers show the configs of the stage.
+    is_confirmed: bool,
+    /// The offset of the append that rolls the segment.
+    closing_offset: Option<i64>,
+    scans: Option<Scans<T>>,
+}
+
+impl<T: TimePoint + Sub<Output = Duration>> Bulk<T> {
+    pub(crate) fn new() -> Self {
+        Self {
+            compared_source_end: 0,
+            is_wanted: false,
+            obstacle: None,
+            run: None,
+        }
+    }
+
+    /// Forgets the fill. The obstacle stays, because it explains the control records.
+    pub(crate) fn end(&mut self) {
+        (self.is_wanted, self.run) = (false, None);
+    }
+
+    pub(crate) fn compared(&mut self, source_end: i64) {
+        self.compared_source_end = source_end;
+    }
+
+    pub(crate) fn compared_source_end(&self) -> i64 {
+        self.compared_source_end
+    }
+
+    /// Says before the first record whether the partition may need a bulk fill.
+    pub(crate) fn set_wanted(&mut self, is_wanted: bool) {
+        self.is_wanted = is_wanted;
+    }
+
+    pub(crate) fn is_wanted(&self) -> bool {
+        self.is_wanted
+    }
+
+    pub(crate) fn is_running(&self) -> bool {
+        self.run.is_some()
+    }
+
+    pub(crate) fn obstacle(&self) -> Option<&str> {
+        self.obstacle.as_deref()
+    }
+
+    pub(crate) fn gate(&self) -> Gate {
+        self.run.as_ref().map_or(Gate::Open, |run| run.gate)
+    }
+
+    /// True if the control record of a stop rolls the segment now.
+    pub(crate) fn may_fence(&self) -> bool {
+        self.run.as_ref().is_some_and(|run| {
+            (run.work, run.stage) == (Work::Stops, FillStage::Closing) && run.is_confirmed
+        })
+    }
+
+    pub(crate) fn is_stuck(&self) -> bool {
+        let scans = self.run.as_ref().and_then(|run| run.scans.as_ref());
+        scans.is_some_and(Scans::is_stuck)
+    }
+
+    /// Sets the [gate](Self::gate), and returns the next task.
+    pub(crate) fn next(&mut self, inputs: &BulkInputs<'_, T>) -> BulkTask {
+        let has_fillers = inputs.stage.needs_cleaner();
+        if inputs.work == Work::Other || inputs.work == Work::Stops && !has_fillers {
+            self.run = None;
+            return BulkTask::Wait;
+        }
+        self.is_wanted |= has_fillers;
+        let run = self.run.get_or_insert_with(|| Box::new(Run::new(inputs)));
+        run.follow(inputs);
+        run.gate = Gate::Shut;
+        let task = match (inputs.work, inputs.copied) {
+            (Work::Stops, _) => run.stop(inputs),
+            // Somebody has reset the state of a partition that copies.
+            _ if !self.is_wanted => {
+                run.gate = Gate::Open;
+                BulkTask::Mirror
+            }
+            (_, Some(copied)) => run.copy(copied, inputs),
+            (_, None) => BulkTask::Wait,
+        };
+        match task {
+            BulkTask::Write(_) | BulkTask::Mirror if !inputs.may_write => BulkTask::Wait,
+            task => task,
+        }
+    }
+
+    /// Takes the response to [`BulkTask::Check`]. True if it is an obstacle.
+    pub(crate) fn checked(&mut self, obstacle: Result<Option<String>, String>, now: T) -> bool {
+        let Some(run) = self.run.as_mut().filter(|run| run.stage == FillStage::None) else {
+            return false;
+        };
+        let is_late = run.goal.is_some_and(|goal| goal.since + CHECK_LIMIT <= now);
+        self.obstacle = match obstacle {
+            Ok(obstacle) => obstacle,
+            Err(error) if is_late => Some(format!("truemirror cannot check the cleaner: {error}")),
+            Err(error) => {
+                run.responded(Err(error), now + CHECK_PAUSE);
+                return false;
+            }
+        };
+        run.responded(Ok(self.obstacle.is_none()), now);
+        run.is_declined = self.obstacle.is_some();
+        run.is_declined
+    }
+
+    /// Takes the response to [`BulkTask::Observe`].
+    pub(crate) fn observed(&mut self, stage: FillStage, shows: Result<bool, String>, now: T) {
+        if let Some(run) = self.run.as_mut().filter(|run| run.stage == stage) {
+            run.responded(shows, now + OBSERVE_PAUSE);
+        }
+    }
+
+    /// Takes the response to a scan. True if the replica is stuck from now on.
+    pub(crate) fn scanned(
+        &mut self,
+        broker: BrokerId,
+        clean_below: Result<i64, String>,
+        is_cleaning_off: impl FnOnce() -> bool,
+        now: T,
+    ) -> bool {
+        let scans = self.run.as_mut().and_then(|run| run.scans.as_mut());
+        scans.is_some_and(|scans| scans.scanned(broker, clean_below, is_cleaning_off, now))
+    }
+
+    /// The destination has refused a batch. The topic may be compacted again, so its config is observed anew. True for the last try.
+    pub(crate) fn refused(&mut self, message: &str) -> bool {
+        let Some(run) = self.run.as_mut() else {
+            return false;
+        };
+        if run.stage != FillStage::Filling || !std::mem::take(&mut run.is_confirmed) {
+            return false;
+        }
+        run.gate = Gate::Shut;
+        run.refusals = run.refusals.saturating_add(1);
+        if run.refusals < REFUSALS {
+            return false;
+        }
+        run.is_declined = true;
+        self.obstacle = Some(format!(
+            "the destination refuses the fillers that its cleaner would remove: {message}"
+        ));
+        true
+    }
+
+    /// The progress of the fill, or its wait.
+    pub(crate) fn reason(&self, now: T) -> Option<String> {
+        let run = self.run.as_ref().filter(|_| self.is_wanted)?;
+        let wait = match (run.stage, run.goal, run.work) {
+            (FillStage::Cleaning, _, _) if run.scans.is_some() => {
+                return run.scans.as_ref()?.reason(now);
+            }
+            (FillStage::None | FillStage::Prefix, Some(_), _) => {
+                "checks how the destination can fill the holes"
+            }
+            (FillStage::Filling, Some(goal), Work::Copies) if run.is_confirmed => {
+                let (first, end, spent) = (goal.first_offset, goal.end_offset, now - goal.since);
+                return Some(progress(
+                    "filling holes in bulk",
+                    first,
+                    run.copied,
+                    end,
+                    spent,
+                ));
+            }
+            (FillStage::Filling, _, Work::Copies) if !run.is_confirmed => {
+                "waits for cleanup.policy=delete at the destination, to fill the holes"
+            }
+            (FillStage::Closing, _, _) if !run.is_confirmed => {
+                "has filled holes in bulk, and waits until no partition of the topic is filling, and all replicas are in sync and show segment.ms=1"
+            }
+            _ => return None,
+        };
+        let error = run.error.as_ref();
+        let error = error.map_or_else(String::new, |error| format!(" ({error})"));
+        Some(format!("{wait}{error}"))
+    }
+}
+
+impl<T: TimePoint + Sub<Output = Duration>> Run<T> {
+    fn new(inputs: &BulkInputs<'_, T>) -> Self {
+        Self {
+            work: inputs.work,
+            stage: inputs.stage,
+            gate: Gate::Shut,
+            is_declined: false,
+            refusals: 0,
+            goal: None,
+            copied: 0,
+            request: Request::Due,
+            error: None,
+            is_confirmed: false,
+            closing_offset: None,
+            scans: None,
+        }
+    }
+
+    /// Forgets the facts of an earlier stage. A fill keeps the goal that was checked.
+    fn follow(&mut self, inputs: &BulkInputs<'_, T>) {
+        if (self.work, self.stage) != (inputs.work, inputs.stage) {
+            *self = Self {
+                is_declined: self.is_declined,
+                goal: self.goal.filter(|_| inputs.stage == FillStage::Filling),
+                ..Self::new(inputs)
+            };
+        }
+    }
+
+    fn responded(&mut self, is_confirmed: Result<bool, String>, until: T) {
+        self.request = Request::Paused { until };
+        self.is_confirmed = is_confirmed == Ok(true);
+        self.error = is_confirmed.err();
+    }
+
+    /// Returns `task` unless its request is in flight or was sent a moment ago.
+    fn request(&mut self, task: BulkTask, now: T) -> BulkTask {
+        match self.request {
+            Request::InFlight => BulkTask::Wait,
+            Request::Paused { until } if now < until => BulkTask::Wait,
+            Request::Due | Request::Paused { .. } => {
+                self.request = Request::InFlight;
+                task
+            }
+        }
+    }
+
+    /// The goal, once the source has responded.
+    fn goal(&mut self, copied: i64, inputs: &BulkInputs<'_, T>) -> Option<Goal<T>> {
+        let end = inputs.source_end;
+        let end = end.filter(|end| inputs.has_entries || *end <= copied);
+        let found = end.map(|end_offset| Goal {
+            first_offset: copied,
+            end_offset,
+            timestamp: None,
+            since: inputs.now,
+        });
+        self.goal = self.goal.or(found);
+        let goal = self.goal.as_mut()?;
+        let timestamp = inputs.next_batch.map(|batch| batch.max_timestamp);
+        goal.timestamp = goal.timestamp.or(timestamp);
+        Some(*goal)
+    }
+
+    fn copy(&mut self, copied: i64, inputs: &BulkInputs<'_, T>) -> BulkTask {
+        self.copied = copied;
+        match self.stage {
+            FillStage::Prefix => BulkTask::Wait,
+            FillStage::None => self.decide(inputs),
+            FillStage::Filling => self.fill(inputs),
+            // An empty log has no filler. The topic was replaced, or the first batch was refused.
+            FillStage::Closing | FillStage::Cleaning
+                if copied <= inputs.start && inputs.is_drained =>
+            {
+                BulkTask::Write(FillStage::None)
+            }
+            FillStage::Closing => self.close(inputs),
+            FillStage::Cleaning => {
+                self.gate = Gate::Open;
+                self.clean(copied, BulkTask::Mirror, inputs)
+            }
+        }
+    }
+
+    fn decide(&mut self, inputs: &BulkInputs<'_, T>) -> BulkTask {
+        let is_first = self.goal.is_none();
+        let goal = self.goal(self.copied, inputs);
+        self.is_declined |= !inputs.is_allowed
+            || is_first && goal.is_some() && !(inputs.is_worthwhile && inputs.next_batch.is_some());
+        if self.is_declined {
+            self.goal = None;
+            return BulkTask::Mirror;
+        }
+        match goal {
+            None => BulkTask::Wait,
+            Some(_) if self.is_confirmed => BulkTask::Write(FillStage::Filling),
+            Some(goal) => {
+                let check = BulkTask::Check {
+                    end_offset: goal.end_offset,
+                    timestamp: goal.timestamp.unwrap_or(0),
+                };
+                self.request(check, inputs.now)
+            }
+        }
+    }
+
+    /// A broker rolls a segment for a batch that is later than the segment's first batch. So the last entry is kept back, the fillers have
+    /// the time of the first record, and the first batch ends with the first batch of the source.
+    fn fill(&mut self, inputs: &BulkInputs<'_, T>) -> BulkTask {
+        let (copied, goal) = (self.copied, self.goal(self.copied, inputs));
+        let next_end = match inputs.next_batch {
+            Some(next) if next.first_offset == copied => next.end_offset,
+            Some(_) | None => copied.saturating_add(1),
+        };
+        let is_last = goal.is_some_and(|goal| next_end >= goal.end_offset);
+        if self.is_declined || !inputs.is_allowed || is_last {
+            return match inputs.is_drained {
+                true => BulkTask::Write(FillStage::Closing),
+                false => BulkTask::Wait,
+            };
+        }
+        if !self.is_confirmed {
+            return self.request(BulkTask::Observe(FillStage::Filling), inputs.now);
+        }
+        if inputs.may_write {
+            // Without a goal, the gate only lets the partition fetch.
+            let first = inputs.next_batch;
+            let first = first.filter(|_| goal.is_some_and(|goal| copied <= goal.first_offset));
+            let last_offset = goal.map_or(copied, |goal| goal.end_offset.saturating_sub(1));
+            self.gate = Gate::Bulk {
+                end_offset: first.map_or(last_offset, |first| first.end_offset.min(last_offset)),
+                timestamp: goal.and_then(|goal| goal.timestamp).unwrap_or(0).max(0),
+            };
+        }
+        BulkTask::Wait
+    }
+
+    /// A follower rolls only in front of a whole response. So it must have all fillers before the closing append is sent.
+    fn close(&mut self, inputs: &BulkInputs<'_, T>) -> BulkTask {
+        let (copied, is_quiet) = (self.copied, inputs.is_drained && inputs.is_replicated);
+        let is_closed = self.closing_offset.is_some_and(|offset| offset < copied);
+        if is_closed || inputs.source_end.is_some_and(|end| end <= copied) {
+            return match is_quiet {
+                true => BulkTask::Write(FillStage::Cleaning),
+                false => BulkTask::Wait,
+            };
+        }
+        if !is_quiet {
+            return BulkTask::Wait;
+        }
+        if self.is_confirmed {
+            self.closing_offset = Some(copied);
+            self.gate = Gate::Closing { offset: copied };
+        }
+        // The config lasts only for seconds.
+        self.request(BulkTask::Observe(FillStage::Closing), inputs.now)
+    }
+
+    /// Returns `last` when no replica has a filler.
+    fn clean(&mut self, end: i64, last: BulkTask, inputs: &BulkInputs<'_, T>) -> BulkTask {
+        let new = || Scans::new(inputs.start..end, inputs.now);
+        let scans = self.scans.get_or_insert_with(new);
+        let due = scans.due(inputs.replicas, inputs.now);
+        match (scans.is_done(inputs.now), due.is_empty()) {
+            (true, _) => last,
+            (false, true) => BulkTask::Wait,
+            (false, false) => BulkTask::Scan(due),
+        }
+    }
+
+    /// A stop needs no source: its control record rolls the segment, also if an earlier append has failed to.
+    fn stop(&mut self, inputs: &BulkInputs<'_, T>) -> BulkTask {
+        match (self.stage, inputs.stopped_end) {
+            _ if !inputs.is_same_topic => BulkTask::Write(FillStage::None),
+            (FillStage::Closing, None) => {
+                self.request(BulkTask::Observe(FillStage::Closing), inputs.now)
+            }
+            (_, None) if inputs.is_drained => BulkTask::Write(FillStage::Closing),
+            (_, None) => BulkTask::Wait,
+            (FillStage::Cleaning, Some(end)) => {
+                self.clean(end, BulkTask::Write(FillStage::None), inputs)
+            }
+            (_, Some(_)) => BulkTask::Write(FillStage::Cleaning),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::BulkTask::{Check, Mirror, Observe, Scan, Wait, Write};
+    use super::*;
+    use crate::domain::fill::FillStage::{Cleaning, Closing, Filling};
+
+    type Inputs = BulkInputs<'static, Duration>;
+
+    const BROKER: BrokerId = BrokerId(1);
+
+    fn at(seconds: u64) -> Duration {
+        Duration::from_secs(seconds)
+    }
+
+    fn batch(first_offset: i64, end_offset: i64) -> Option<Span> {
+        Some(Span {
+            first_offset,
+            end_offset,
+            max_timestamp: 7_000 + first_offset,
+            size_bytes: 100,
+            batches: 1,
+        })
+    }
+
+    /// The source ends at 1,000, and its first response has a hole and a batch.
+    fn inputs(stage: FillStage, copied: i64) -> Inputs {
+        BulkInputs {
+            now: at(0),
+            work: Work::Copies,
+            stage,
+            may_write: true,
+            is_allowed: true,
+            is_worthwhile: true,
+            is_same_topic: true,
+            start: 0,
+            copied: Some(copied),
+            is_drained: true,
+            is_replicated: true,
+            stopped_end: None,
+            source_end: Some(1_000),
+            has_entries: true,
+            next_batch: batch(copied + 10, copied + 12),
+            replicas: &[BROKER],
+        }
+    }
+
+    fn wanted() -> Bulk<Duration> {
+        let mut bulk = Bulk::new();
+        bulk.set_wanted(true);
+        bulk
+    }
+
+    fn step(bulk: &mut Bulk<Duration>, inputs: &Inputs) -> (BulkTask, Gate) {
+        (bulk.next(inputs), bulk.gate())
+    }
+
+    #[test]
+    fn a_fill_goes_through_all_stages() {
+        let (mut bulk, first) = (wanted(), inputs(FillStage::None, 0));
+        let check = Check {
+            end_offset: 1_000,
+            timestamp: 7_010,
+        };
+        assert_eq!(step(&mut bulk, &first), (check, Gate::Shut));
+        assert_eq!(step(&mut bulk, &first), (Wait, Gate::Shut));
+        assert!(!bulk.checked(Ok(None), at(0)));
+        assert_eq!(step(&mut bulk, &first), (Write(Filling), Gate::Shut));
+
+        assert_eq!(
+            step(&mut bulk, &inputs(Filling, 0)),
+            (Observe(Filling), Gate::Shut)
+        );
+        bulk.observed(Filling, Ok(true), at(0));
+        for (copied, end_offset) in [(0, 12), (12, 999)] {
+            let gate = Gate::Bulk {
+                end_offset,
+                timestamp: 7_010,
+            };
+            assert_eq!(step(&mut bulk, &inputs(Filling, copied)), (Wait, gate));
+        }
+        let reason = bulk.reason(at(0)).unwrap();
+        assert!(
+            reason.starts_with("filling holes in bulk, 0 to 999: 988 left"),
+            "{reason}"
+        );
+        let last = BulkInputs {
+            next_batch: batch(990, 1_000),
+            ..inputs(Filling, 990)
+        };
+        assert_eq!(step(&mut bulk, &last), (Write(Closing), Gate::Shut));
+
+        let behind = BulkInputs {
+            is_replicated: false,
+            ..inputs(Closing, 990)
+        };
+        assert_eq!(step(&mut bulk, &behind), (Wait, Gate::Shut));
+        assert_eq!(
+            step(&mut bulk, &inputs(Closing, 990)),
+            (Observe(Closing), Gate::Shut)
+        );
+        bulk.observed(Closing, Ok(true), at(0));
+        let gate = Gate::Closing { offset: 990 };
+        assert_eq!(step(&mut bulk, &inputs(Closing, 990)), (Wait, gate));
+        assert_eq!(
+            step(&mut bulk, &inputs(Closing, 995)),
+            (Write(Cleaning), Gate::Shut)
+        );
+
+        let scan = Scan(vec![(BROKER, 0..995)]);
+        assert_eq!(step(&mut bulk, &inputs(Cleaning, 995)), (scan, Gate::Open));
+        bulk.scanned(BROKER, Ok(995), || false, at(0));
+        assert_eq!(
+            step(&mut bulk, &inputs(Cleaning, 1_000)),
+            (Wait, Gate::Open)
+        );
+        let later = BulkInputs {
+            now: at(1),
+            ..inputs(Cleaning, 1_000)
+        };
+        assert_eq!(step(&mut bulk, &later), (Mirror, Gate::Open));
+    }
+
+    #[test]
+    fn the_first_task_of_an_owner_follows_from_the_stage() {
+        let with = |stage, copied, change: fn(&mut Inputs)| {
+            let mut inputs = inputs(stage, copied);
+            change(&mut inputs);
+            inputs
+        };
+        let none = FillStage::None;
+        for (inputs, task) in [
+            (with(none, 0, |one| one.has_entries = false), Wait),
+            (
+                with(none, 1_000, |one| {
+                    (one.has_entries, one.next_batch) = (false, None)
+                }),
+                Mirror,
+            ),
+            (with(none, 0, |one| one.is_worthwhile = false), Mirror),
+            (with(none, 0, |one| one.next_batch = None), Mirror),
+            (
+                with(none, 0, |one| {
+                    (one.next_batch, one.may_write) = (None, false)
+                }),
+                Wait,
+            ),
+            (with(Filling, 5, |one| one.copied = None), Wait),
+            (
+                with(Filling, 5, |one| one.is_allowed = false),
+                Write(Closing),
+            ),
+            (inputs(Filling, 999), Write(Closing)),
+            (with(Filling, 999, |one| one.is_drained = false), Wait),
+            (inputs(Closing, 1_000), Write(Cleaning)),
+            (inputs(Closing, 0), Write(none)),
+            (inputs(Cleaning, 0), Write(none)),
+            (with(Cleaning, 5, |one| one.work = Work::Other), Wait),
+        ] {
+            assert_eq!(wanted().next(&inputs), task, "{inputs:?}");
+        }
+    }
+
+    #[test]
+    fn an_obstacle_leads_to_control_records() {
+        let first = inputs(FillStage::None, 0);
+        for (found, second, is_obstacle) in [
+            (Ok(Some("the cleaner is off".to_owned())), 0, true),
+            (Err("no response".to_owned()), 59, false),
+            (Err("no response".to_owned()), 60, true),
+        ] {
+            let mut bulk = wanted();
+            bulk.next(&first);
+            assert_eq!(bulk.checked(found, at(second)), is_obstacle);
+            assert_eq!(bulk.next(&first) == Mirror, is_obstacle);
+            bulk.end();
+            assert_eq!(
+                bulk.obstacle().is_some_and(|text| text.contains("cleaner")),
+                is_obstacle
+            );
+        }
+    }
+
+    #[test]
+    fn the_third_refusal_ends_the_fill() {
+        let mut bulk = wanted();
+        let at_second = |second| BulkInputs {
+            now: at(second),
+            ..inputs(Filling, 5)
+        };
+        for second in 1..=3 {
+            assert_eq!(
+                step(&mut bulk, &at_second(second)),
+                (Observe(Filling), Gate::Shut)
+            );
+            bulk.observed(Filling, Ok(true), at(second));
+            assert_eq!(bulk.refused("no key"), second == 3);
+            assert!(!bulk.refused("no key"), "the batches in flight count once");
+        }
+        assert_eq!(step(&mut bulk, &at_second(4)), (Write(Closing), Gate::Shut));
+    }
+
+    #[test]
+    fn a_stop_rolls_the_segment_and_waits_for_the_cleaner() {
+        let stops = |stage, stopped_end, second| BulkInputs {
+            now: at(second),
+            work: Work::Stops,
+            copied: None,
+            source_end: None,
+            stopped_end,
+            ..inputs(stage, 0)
+        };
+        for stage in [Filling, Cleaning] {
+            let mut bulk = Bulk::new();
+            assert_eq!(bulk.next(&stops(stage, None, 0)), Write(Closing));
+            assert_eq!(bulk.next(&stops(Closing, None, 0)), Observe(Closing));
+            assert!(!bulk.may_fence());
+            bulk.observed(Closing, Ok(true), at(0));
+            assert!(bulk.may_fence());
+            assert_eq!(bulk.next(&stops(Closing, Some(6), 0)), Write(Cleaning));
+            assert_eq!(
+                bulk.next(&stops(Cleaning, Some(6), 0)),
+                Scan(vec![(BROKER, 0..6)])
+            );
+            bulk.scanned(BROKER, Ok(6), || false, at(0));
+            assert_eq!(bulk.next(&stops(Cleaning, Some(6), 0)), Wait);
+            assert_eq!(
+                bulk.next(&stops(Cleaning, Some(6), 1)),
+                Write(FillStage::None)
+            );
+            assert_eq!(bulk.next(&stops(FillStage::None, Some(6), 1)), Wait);
+            assert!(!bulk.is_running());
+        }
+        let replaced = BulkInputs {
+            is_same_topic: false,
+            ..stops(Filling, None, 0)
+        };
+        assert_eq!(Bulk::new().next(&replaced), Write(FillStage::None));
+    }
+}

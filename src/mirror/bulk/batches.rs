@@ -1,0 +1,134 @@
+//! Puts a batch with fillers in the place of the holes and batches at the front of a queue, and holds back the entries that a bulk fill
+//! does not admit yet. Must not send a batch.
+
+use std::sync::Arc;
+
+use tracing::warn;
+
+use crate::domain::partition::Gate;
+use crate::domain::types::BrokerId;
+use crate::mirror::context::Context;
+use crate::mirror::effects::Effects;
+use crate::mirror::memory::Memory;
+use crate::mirror::partition::{Entry, Partition, Queued};
+use crate::wire::fillers::{FillOptions, Part, fill};
+
+/// The maximum number of entries in one batch. A queue without holes is searched this far for each request.
+const ENTRIES: usize = 4_096;
+
+/// What a lane does with the front of a queue.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Front {
+    /// It appends the entry as usual.
+    Plain,
+    /// It appends the batch that was just encoded.
+    Encoded,
+    /// It comes back to the partition in its next round.
+    Later,
+    /// Nothing. A response or the next tick lists the partition again.
+    Held,
+}
+
+/// Prepares the front of the queue for the next request. Encoding takes milliseconds, so a lane `may_encode` once in a round.
+pub(crate) fn bulk_next(
+    partition: &mut Partition,
+    memory: &mut Memory,
+    broker: BrokerId,
+    may_encode: bool,
+    cx: &Context,
+    effects: &mut Effects,
+) -> Front {
+    let (end_offset, timestamp) = match partition.bulk().gate() {
+        Gate::Open => return Front::Plain,
+        Gate::Shut => return Front::Held,
+        Gate::Closing { offset } => return close(partition, offset, cx, effects),
+        Gate::Bulk {
+            end_offset,
+            timestamp,
+        } => (end_offset, timestamp),
+    };
+    let (queue, machine) = (partition.queue(), partition.machine());
+    let Some(first_offset) = machine.cursor().filter(|cursor| *cursor < end_offset) else {
+        return Front::Held;
+    };
+    let entries = || {
+        let entries = queue.entries().take(ENTRIES);
+        entries.take_while(move |entry| entry.first_offset() < end_offset)
+    };
+    let plain = match queue.next_span() {
+        Some(span) if span.end_offset <= end_offset => Front::Plain,
+        Some(_) | None => Front::Held,
+    };
+    let is_encoded = matches!(queue.front(), Some(Entry::Batch(first)) if first.fillers > 0);
+    if is_encoded || !entries().any(|entry| matches!(entry, Entry::Hole(_))) {
+        return plain;
+    }
+    let continues = queue.front().map(Entry::first_offset) == Some(first_offset);
+    if !continues || machine.in_flight() > 0 || !may_fill(partition, cx) {
+        return Front::Held;
+    }
+    if !may_encode {
+        return Front::Later;
+    }
+    let options = FillOptions {
+        first_offset,
+        end_offset,
+        batch_bytes: machine.config().max_batch_bytes,
+        timestamp,
+    };
+    let parts: Vec<_> = entries().map(part).collect();
+    let Some(filled) = fill(&parts, options) else {
+        if queue.next_hole().is_some() {
+            refused(partition, "no filler fits into max.message.bytes", cx);
+        }
+        return plain;
+    };
+    let held = Arc::new(memory.hold(broker, filled.batch.bytes.len()));
+    let mut queued = Queued::new(filled.batch, held);
+    // The machine takes the refusal of a single batch for the fault of a record, and fails.
+    (queued.span.batches, queued.fillers) = (filled.batches.max(2), filled.fillers);
+    partition.queue_mut().replace_front(queued);
+    Front::Encoded
+}
+
+fn part(entry: &Entry) -> Part<'_> {
+    match entry {
+        Entry::Batch(queued) => Part::Batch(&queued.batch),
+        Entry::Hole(hole) => Part::Hole {
+            end_offset: hole.end_offset,
+            epoch: hole.epoch,
+        },
+    }
+}
+
+/// The next owner could not tell a filled gap from a hole, so the gap is recorded first.
+fn may_fill(partition: &Partition, cx: &Context) -> bool {
+    cx.ownership.holds(partition.name()) && !partition.recorded().may_lack_gap()
+}
+
+/// With `segment.ms=1` every append makes a segment. So a hole gets only one control record now.
+fn close(partition: &mut Partition, offset: i64, cx: &Context, effects: &mut Effects) -> Front {
+    if partition.machine().cursor() != Some(offset) {
+        return Front::Held;
+    }
+    if partition.queue().next_hole().is_none() {
+        return Front::Plain;
+    }
+    if may_fill(partition, cx) {
+        partition.drive(effects, |machine| {
+            machine.fill(offset.saturating_add(1), true)
+        });
+    }
+    Front::Held
+}
+
+/// The destination has refused a batch that may have fillers.
+pub(crate) fn refused(partition: &mut Partition, message: &str, cx: &Context) {
+    if partition.bulk_mut().refused(message) {
+        let name = partition.name();
+        warn!(
+            mirror = %cx.name, topic = %name.topic, partition = name.partition, reason = message,
+            "the destination has refused three batches of a bulk fill; control records fill the remaining holes, which is slower"
+        );
+    }
+}

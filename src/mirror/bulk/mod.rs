@@ -1,0 +1,301 @@
+//! The bulk fill of holes in the first copy of a compacted topic: sends the requests of [`Bulk`](crate::domain::partition::Bulk), and passes
+//! it their responses. Must not decide, nor change a config: the mirror's coordinator derives the configs from the recorded stages.
+
+mod batches;
+mod check;
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::ops::Range;
+use std::sync::Arc;
+
+use futures::FutureExt;
+use tokio::task::JoinSet;
+use tokio::time::Instant;
+use tracing::{info, warn};
+
+pub(super) use self::batches::{Front, bulk_next, refused};
+use self::check::{Candidate, check, known_obstacle};
+use super::context::Context;
+use super::effects::{Effects, Step};
+use super::keys::{PartitionKey, Tag};
+use super::offsets::READ_TIMEOUT;
+use super::partition::{Partition, Partitions};
+use super::response::{BulkResponse, Response};
+use crate::domain::fill::FillStage;
+use crate::domain::partition::BulkTask;
+use crate::domain::types::BrokerId;
+use crate::kafka::cleaner::{Scan, first_filler, shows};
+
+/// The maximum number of scans at the same time. Each scan decompresses the batches that it reads.
+const SCANS: usize = 2;
+
+/// The requests of the bulk fills that are not sent yet. The partitions of a topic share their checks and observations.
+#[derive(Debug, Default)]
+pub(super) struct Bulks {
+    checks: BTreeMap<Arc<str>, Vec<Candidate>>,
+    /// By topic and number of the stage.
+    observations: BTreeMap<(Arc<str>, i8), Observation>,
+    /// At most one entry for each replica.
+    scans: VecDeque<(Tag, BrokerId, Range<i64>)>,
+    running_scans: usize,
+    /// The brokers whose cleaner has left fillers. No further fill relies on them.
+    stuck_brokers: BTreeSet<BrokerId>,
+    /// The last value of the metric.
+    stuck_partitions: Option<usize>,
+}
+
+#[derive(Debug, Default)]
+struct Observation {
+    tags: Vec<Tag>,
+    brokers: BTreeSet<BrokerId>,
+}
+
+impl Bulks {
+    /// Takes the next step of the partition's bulk fill, if it has one.
+    pub(super) fn advance(
+        &mut self,
+        partition: &mut Partition,
+        cx: &Context,
+        effects: &mut Effects,
+    ) {
+        if !partition.has_bulk_work() {
+            return;
+        }
+        let task = partition.advance_bulk(cx, effects);
+        let (tag, name) = partition.target();
+        match task {
+            BulkTask::Wait | BulkTask::Mirror => {}
+            BulkTask::Write(stage) => {
+                let (topic, offset) = (&name.topic, partition.machine().acknowledged_end());
+                info!(mirror = %cx.name, %topic, partition = name.partition, offset, ?stage, "the bulk fill of holes goes to its next stage");
+            }
+            BulkTask::Check {
+                end_offset,
+                timestamp,
+            } => {
+                let leaders = cx.parts.destination.leaders();
+                let replicas = leaders.partition(&name).map(|one| one.replicas.clone());
+                let replicas = replicas.unwrap_or_default();
+                if let Some(found) = known_obstacle(&replicas, &self.stuck_brokers, cx) {
+                    return checked(partition, Ok(Some(found)), cx, effects);
+                }
+                let candidates = self.checks.entry(Arc::clone(&name.topic)).or_default();
+                candidates.push(Candidate {
+                    tag,
+                    name,
+                    source_topic_id: partition.source_topic_id(),
+                    replicas,
+                    end_offset,
+                    timestamp,
+                });
+            }
+            BulkTask::Observe(stage) => match observed_brokers(partition, stage, cx) {
+                Ok(brokers) => {
+                    let key = (name.topic, stage.number());
+                    let observation = self.observations.entry(key).or_default();
+                    observation.tags.push(tag);
+                    observation.brokers.extend(brokers);
+                }
+                Err(error) => {
+                    cx.parts.destination.request_refresh();
+                    partition
+                        .bulk_mut()
+                        .observed(stage, Err(error), Instant::now());
+                }
+            },
+            BulkTask::Scan(due) => {
+                let due = due.into_iter();
+                self.scans
+                    .extend(due.map(|(broker, range)| (tag, broker, range)));
+            }
+        }
+    }
+
+    /// Repeats the steps for which no response comes. `keys` are the partitions that are not idle.
+    pub(super) fn tick(
+        &mut self,
+        partitions: &Partitions,
+        keys: &[PartitionKey],
+        cx: &Context,
+        effects: &mut Effects,
+    ) {
+        let mut stuck = 0_usize;
+        for partition in partitions.among(keys).filter(|one| one.has_bulk_work()) {
+            stuck = stuck.saturating_add(usize::from(partition.bulk().is_stuck()));
+            effects.step(partition.key(), Step::Append);
+        }
+        if self.stuck_partitions.replace(stuck) != Some(stuck) {
+            let gauge = cx
+                .parts
+                .metrics
+                .cleaner_stuck
+                .with_label_values(&[&*cx.name]);
+            gauge.set(i64::try_from(stuck).unwrap_or(i64::MAX));
+        }
+    }
+
+    pub(super) fn send(
+        &mut self,
+        partitions: &mut Partitions,
+        cx: &Context,
+        effects: &mut Effects,
+    ) {
+        while let Some((topic, candidates)) = self.checks.pop_first() {
+            let is_begun = stage_of(&topic, cx).is_some();
+            effects.send(check(topic, candidates, is_begun, cx).map(Response::Bulk));
+        }
+        while let Some(((topic, number), observation)) = self.observations.pop_first() {
+            let (stage, brokers) = (
+                FillStage::from_number(number),
+                Vec::from_iter(observation.brokers),
+            );
+            let (cluster, tags) = (cx.parts.destination.clone(), observation.tags);
+            effects.send(async move {
+                let found = Box::pin(shows(&cluster, &topic, &brokers, stage, READ_TIMEOUT)).await;
+                Response::Bulk(BulkResponse::Observed(stage, tags, found))
+            });
+        }
+        while self.running_scans < SCANS
+            && let Some((tag, broker, range)) = self.scans.pop_front()
+        {
+            if let Some(partition) = partitions.current(tag) {
+                self.running_scans = self.running_scans.saturating_add(1);
+                scan(partition, broker, range, cx, effects);
+            }
+        }
+    }
+
+    pub(super) fn responded(
+        &mut self,
+        response: BulkResponse,
+        partitions: &mut Partitions,
+        cx: &Context,
+        effects: &mut Effects,
+    ) {
+        match response {
+            BulkResponse::Checked(found) => {
+                for (tag, obstacle) in found {
+                    if let Some(partition) = partitions.current(tag) {
+                        checked(partition, obstacle, cx, effects);
+                    }
+                }
+            }
+            BulkResponse::Observed(stage, tags, found) => {
+                for tag in tags {
+                    if let Some(partition) = partitions.current(tag) {
+                        partition
+                            .bulk_mut()
+                            .observed(stage, found.clone(), Instant::now());
+                        effects.steps(tag.key, [Step::Append, Step::Advance]);
+                    }
+                }
+            }
+            BulkResponse::Scanned(tag, broker, clean_below) => {
+                self.running_scans = self.running_scans.saturating_sub(1);
+                if let Some(partition) = partitions.current(tag) {
+                    self.scanned(partition, broker, clean_below, cx);
+                    effects.step(tag.key, Step::Append);
+                }
+            }
+        }
+    }
+
+    fn scanned(
+        &mut self,
+        partition: &mut Partition,
+        broker: BrokerId,
+        clean_below: Result<i64, String>,
+        cx: &Context,
+    ) {
+        let (name, now) = (partition.name().clone(), Instant::now());
+        let (bulk, is_off) = (partition.bulk_mut(), || {
+            stage_of(&name.topic, cx) == Some(FillStage::Filling)
+        });
+        let was_stuck = bulk.is_stuck();
+        if bulk.scanned(broker, clean_below, is_off, now) {
+            self.stuck_brokers.insert(broker);
+            let reason = bulk.reason(now).unwrap_or_default();
+            warn!(
+                mirror = %cx.name, topic = %name.topic, partition = name.partition, %broker, reason,
+                "the cleaner of a destination broker is stuck; the partition becomes MIRRORING or STOPPED only when its fillers are gone"
+            );
+        } else if was_stuck && !bulk.is_stuck() {
+            self.stuck_brokers.remove(&broker);
+        }
+    }
+}
+
+fn checked(
+    partition: &mut Partition,
+    obstacle: Result<Option<String>, String>,
+    cx: &Context,
+    effects: &mut Effects,
+) {
+    if partition.bulk_mut().checked(obstacle, Instant::now()) {
+        let (name, reason) = (partition.name(), partition.bulk().obstacle());
+        warn!(
+            mirror = %cx.name, topic = %name.topic, partition = name.partition, reason,
+            "truemirror cannot fill the holes of the partition in bulk; control records fill them, which takes more time and disk space"
+        );
+    }
+    effects.step(partition.key(), Step::Append);
+}
+
+/// The stage whose configs the topic needs. `None` if no fill has changed its configs.
+fn stage_of(topic: &Arc<str>, cx: &Context) -> Option<FillStage> {
+    let topics = cx.parts.states.model().filled_topics(&cx.name);
+    topics.get(topic).map(|(_, stage)| *stage)
+}
+
+/// The brokers that must show the configs of a stage. Only the leader validates fillers, but every replica rolls by itself. A follower that
+/// is behind would get the closing append together with fillers, and roll in front of both.
+fn observed_brokers(
+    partition: &Partition,
+    stage: FillStage,
+    cx: &Context,
+) -> Result<Vec<BrokerId>, String> {
+    let leaders = cx.parts.destination.leaders();
+    let found = leaders.partition(partition.name());
+    let Some((found, leader)) = found.and_then(|found| Some((found, found.leader?))) else {
+        return Err("the partition has no leader".to_owned());
+    };
+    if stage == FillStage::Filling {
+        return Ok(vec![leader]);
+    }
+    match found
+        .replicas
+        .iter()
+        .find(|broker| !found.isr.contains(broker))
+    {
+        Some(broker) => Err(format!("broker {broker} is not in sync")),
+        None => Ok(found.replicas.clone()),
+    }
+}
+
+fn scan(
+    partition: &Partition,
+    broker: BrokerId,
+    range: Range<i64>,
+    cx: &Context,
+    effects: &mut Effects,
+) {
+    let ((tag, name), topic_id) = (partition.target(), partition.destination_topic_id());
+    let ((cluster, timeout), end) = (cx.destination(), range.end);
+    // The mirror's task must not wait while batches are decompressed.
+    let mut task = JoinSet::new();
+    task.spawn(async move {
+        Box::pin(first_filler(
+            &cluster, &name, topic_id, broker, range, timeout,
+        ))
+        .await
+    });
+    effects.send(async move {
+        let found = task.join_next().await.and_then(Result::ok);
+        let found = found.unwrap_or_else(|| Err("the scan has ended without a result".to_owned()));
+        let clean_below = found.map(|found| match found {
+            Scan::Clean => end,
+            Scan::FillerAt(offset) | Scan::ReadUpTo(offset) => offset,
+        });
+        Response::Bulk(BulkResponse::Scanned(tag, broker, clean_below))
+    });
+}

@@ -1,0 +1,145 @@
+//! The bulk fill of a partition: collects the facts for [`Bulk`], and writes its stages. Must not send a request.
+
+use tokio::time::Instant;
+
+use super::{Entry, Partition};
+use crate::domain::fill::{FillStage, Kind, Method, Stretch, Way, choose, is_slow};
+use crate::domain::partition::{
+    Bulk, BulkInputs, BulkTask, Gate, Report, State, Stop, Work, write_state,
+};
+use crate::domain::shard::PartitionWrite;
+use crate::domain::state_topic::state::PartitionState;
+use crate::domain::topics::desired::{TopicIdentity, sight};
+use crate::mirror::context::Context;
+use crate::mirror::effects::{Effects, Step};
+
+impl Partition {
+    pub(crate) fn bulk(&self) -> &Bulk<Instant> {
+        &self.bulk
+    }
+
+    pub(crate) fn bulk_mut(&mut self) -> &mut Bulk<Instant> {
+        &mut self.bulk
+    }
+
+    /// Decides before the first record whether the partition copies under LOG_TRUNCATION. Only the first response shows its holes.
+    pub(crate) fn consider_bulk(&mut self, cx: &Context) {
+        if matches!(self.state(), State::Aligning { .. }) {
+            let is_wanted = self.fill_stage().needs_cleaner() || self.may_need_bulk(cx);
+            self.bulk.set_wanted(is_wanted);
+        }
+    }
+
+    fn may_need_bulk(&self, cx: &Context) -> bool {
+        let name = &self.name;
+        if !self.recorded.is_new() || cx.topics.tombstones_kept(&name.topic).is_none() {
+            return false;
+        }
+        // Consumers may read an added partition already, and a stop waits for its additions only briefly.
+        let topic = cx.parts.states.model().topic(&cx.name, &name.topic);
+        if topic.is_some_and(|topic| topic.has_added(name.partition) || topic.stop_adds.is_some()) {
+            return false;
+        }
+        let copied = self.machine.acknowledged_end();
+        let first = copied.max(self.logs.source_start.unwrap_or(0));
+        let ahead = Stretch::between(Kind::Holes, first, self.bulk.compared_source_end());
+        let worst = Stretch {
+            holes: ahead.missing.div_ceil(2),
+            ..ahead
+        };
+        choose(worst, self.means(cx)) == Way::Bulk
+    }
+
+    /// True if a bulk fill may have a task.
+    pub(crate) fn has_bulk_work(&self) -> bool {
+        self.bulk.is_running()
+            || self.fill_stage().needs_cleaner()
+            || self.bulk_work() == Work::Copies
+    }
+
+    fn bulk_work(&self) -> Work {
+        match (self.state(), self.recorded.value().state) {
+            (State::Copying { .. }, PartitionState::LogTruncation) => Work::Copies,
+            (State::Stopping { .. }, _) => Work::Stops,
+            _ => Work::Other,
+        }
+    }
+
+    /// Takes the next step of the bulk fill. Does the writes itself, and returns the task for its requests.
+    pub(crate) fn advance_bulk(&mut self, cx: &Context, effects: &mut Effects) -> BulkTask {
+        let was_shut = self.bulk.gate() == Gate::Shut;
+        if self.bulk.is_running() && self.recorded.value().state == PartitionState::Mirroring {
+            self.bulk.end();
+            let offset = self.machine.acknowledged_end();
+            self.report(Report::Mirroring { offset }, cx, effects);
+        }
+        let task = self.next_bulk_task(cx);
+        // A queue behind a shut gate is dropped, and is not fetched again. But only a fetch can name the goal.
+        if was_shut && self.bulk.gate() != Gate::Shut || self.logs.source_ends.is_none() {
+            self.queue.end_stall();
+            effects.step(self.key(), Step::Fetch);
+        }
+        match task {
+            BulkTask::Write(stage) => {
+                if stage == FillStage::Closing {
+                    // The queue may have a batch with fillers that was not sent.
+                    self.drop_queue();
+                }
+                self.write_fill_stage(stage, cx, effects);
+            }
+            BulkTask::Mirror => {
+                let write = PartitionWrite {
+                    fill_stage: Some(FillStage::None),
+                    ..write_state(PartitionState::Mirroring)
+                };
+                self.write(write, cx, effects);
+            }
+            BulkTask::Wait | BulkTask::Check { .. } | BulkTask::Observe(_) | BulkTask::Scan(_) => {}
+        }
+        task
+    }
+
+    fn next_bulk_task(&mut self, cx: &Context) -> BulkTask {
+        let (leaders, means) = (cx.parts.destination.leaders(), self.means(cx));
+        let (found, metadata) = (
+            leaders.topic_id(&self.name.topic),
+            leaders.partition(&self.name),
+        );
+        let holes = self.stretch().filter(|stretch| stretch.kind == Kind::Holes);
+        let machine = &self.machine;
+        let inputs = BulkInputs {
+            now: Instant::now(),
+            work: self.bulk_work(),
+            stage: self.fill_stage(),
+            may_write: self.recorded.is_settled() && cx.ownership.holds(&self.name),
+            is_allowed: means.method == Method::Append,
+            is_worthwhile: holes.is_some_and(|holes| choose(holes, means) == Way::Bulk),
+            is_same_topic: sight(self.destination_topic_id, Some(found), 0) == TopicIdentity::Same,
+            start: self.logs.destination_start.unwrap_or(0),
+            copied: machine.is_positioned().then(|| machine.acknowledged_end()),
+            is_drained: self.is_drained(),
+            is_replicated: self.is_replicated(),
+            stopped_end: match self.state().stop() {
+                Some(Stop::Replicate { end } | Stop::End { end }) => Some(*end),
+                _ => None,
+            },
+            source_end: self.logs.source_ends.map(|ends| ends.last_stable_offset),
+            has_entries: !self.queue.is_empty(),
+            next_batch: self.queue.entries().find_map(|entry| match entry {
+                Entry::Batch(queued) => Some(queued.span),
+                Entry::Hole(_) => None,
+            }),
+            replicas: metadata
+                .map(|one| one.replicas.as_slice())
+                .unwrap_or_default(),
+        };
+        self.bulk.next(&inputs)
+    }
+
+    /// Why control records fill the holes, while they are slow.
+    pub(crate) fn bulk_obstacle(&self, cx: &Context) -> Option<&str> {
+        let obstacle = self.bulk.obstacle().filter(|_| self.state().copies())?;
+
+        is_slow(self.stretch()?, self.means(cx)).then_some(obstacle)
+    }
+}

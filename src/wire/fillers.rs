@@ -1,0 +1,288 @@
+//! Batches in which records without a key take the offsets of holes. The cleaner of a compacted topic removes every record without a key.
+//! Must not be written unless the state topic says that the log may hold such fillers.
+
+use std::ops::Range;
+
+use bytes::Bytes;
+
+use super::batch::{HEADER_BYTES, RawBatch, write_header};
+use super::encode::{codec_bits, put_varint};
+use super::join::{put_records, varint_bytes};
+use super::records::{Record, decompress};
+use crate::domain::types::{BatchHeader, Codec, LeaderEpoch, ProducerEpoch, ProducerId};
+
+/// The maximum number of offsets in one batch.
+const OFFSETS: usize = 200_000;
+
+/// The maximum size of the source's records in one batch, before compression.
+const RECORD_BYTES: usize = 512 * 1024;
+
+const ZSTD_LEVEL: i32 = 1;
+
+/// A filler in front of its offset: no attributes, and the base timestamp of the batch.
+const FILLER_HEAD: [u8; 2] = [0, 0];
+
+/// A filler behind its offset: a null key, a null value, no headers.
+const FILLER_TAIL: [u8; 3] = [1, 1, 0];
+
+/// True for a filler. A compacted topic refuses such a record from a producer.
+pub(crate) fn is_filler(record: &Record) -> bool {
+    record.key.is_none() && record.value.is_none() && record.headers.is_empty()
+}
+
+/// The next offsets of the source's log.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Part<'a> {
+    /// `epoch` is the source's leader epoch at the end of the hole.
+    Hole { end_offset: i64, epoch: LeaderEpoch },
+    /// A batch without holes, whose records have their own times.
+    Batch(&'a RawBatch),
+}
+
+/// The place and the limits of a batch.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct FillOptions {
+    pub(crate) first_offset: i64,
+    /// The batch ends here at the latest. A hole is cut, and a batch of the source is left out.
+    pub(crate) end_offset: i64,
+    pub(crate) batch_bytes: usize,
+    /// The timestamp of the fillers.
+    pub(crate) timestamp: i64,
+}
+
+/// A batch with fillers and records.
+#[derive(Clone, Debug)]
+pub(crate) struct Filled {
+    pub(crate) batch: RawBatch,
+    pub(crate) fillers: u64,
+    /// The number of the source's batches in it.
+    pub(crate) batches: u32,
+}
+
+/// Encodes the first of `parts` as one zstd batch. `None` if the first part is a batch that is better sent as it is, or if not even one
+/// filler fits.
+pub(crate) fn fill(parts: &[Part<'_>], options: FillOptions) -> Option<Filled> {
+    // A compressed filler takes a little more than a byte.
+    let mut offsets = i64::try_from(OFFSETS.min(options.batch_bytes / 3)).ok()?;
+    while offsets > 0 {
+        let end_offset = options.first_offset.saturating_add(offsets);
+        let filled = encode(parts, options, end_offset.min(options.end_offset))?;
+        if filled.batch.header.size_bytes <= options.batch_bytes {
+            return Some(filled);
+        }
+        offsets = i64::from(filled.batch.header.record_count / 2);
+    }
+    None
+}
+
+fn encode(parts: &[Part<'_>], options: FillOptions, end_offset: i64) -> Option<Filled> {
+    let mut header = BatchHeader {
+        base_offset: options.first_offset,
+        partition_leader_epoch: LeaderEpoch::NONE,
+        attributes: codec_bits(Codec::Zstd),
+        last_offset_delta: 0,
+        base_timestamp: options.timestamp,
+        max_timestamp: -1,
+        producer_id: ProducerId::NONE,
+        producer_epoch: ProducerEpoch(-1),
+        base_sequence: -1,
+        record_count: 0,
+        size_bytes: 0,
+    };
+    let mut room_bytes = RECORD_BYTES.min(options.batch_bytes / 2);
+    let (mut plain, mut fillers, mut batches) = (Vec::new(), 0_u64, 0_u32);
+    for part in parts {
+        let next = options
+            .first_offset
+            .checked_add(header.record_count.into())?;
+        let (end, timestamp, epoch) = match *part {
+            Part::Hole {
+                end_offset: hole_end,
+                epoch,
+            } if next < hole_end.min(end_offset) => {
+                let end = hole_end.min(end_offset);
+                let first_delta = i64::from(header.record_count);
+                put_fillers(
+                    &mut plain,
+                    first_delta..end.checked_sub(options.first_offset)?,
+                );
+                fillers = fillers.saturating_add(end.abs_diff(next));
+                (end, options.timestamp, epoch)
+            }
+            Part::Batch(batch)
+                if batch.header.base_offset == next && batch.header.end_offset() <= end_offset =>
+            {
+                let before = plain.len();
+                if put_batch(&mut plain, batch, &header, room_bytes).is_none() {
+                    plain.truncate(before);
+                    break;
+                }
+                room_bytes = room_bytes.saturating_sub(plain.len().saturating_sub(before));
+                batches = batches.saturating_add(1);
+                let source = &batch.header;
+                (
+                    source.end_offset(),
+                    source.max_timestamp,
+                    source.partition_leader_epoch,
+                )
+            }
+            Part::Hole { .. } | Part::Batch(_) => break,
+        };
+        header.record_count = i32::try_from(end.checked_sub(options.first_offset)?).ok()?;
+        header.max_timestamp = header.max_timestamp.max(timestamp);
+        // A fetch continues with the epoch of the last part.
+        header.partition_leader_epoch = epoch;
+    }
+    if fillers == 0 && batches < 2 {
+        return None;
+    }
+    let payload = zstd::bulk::compress(&plain, ZSTD_LEVEL).ok()?;
+    header.last_offset_delta = header.record_count.checked_sub(1)?;
+    header.size_bytes = payload.len().saturating_add(HEADER_BYTES);
+    let head = write_header(&header, &payload);
+    let bytes = Bytes::from([head.as_ref(), payload.as_slice()].concat());
+    Some(Filled {
+        batch: RawBatch { header, bytes },
+        fillers,
+        batches,
+    })
+}
+
+fn put_fillers(out: &mut Vec<u8>, offset_deltas: Range<i64>) {
+    for delta in offset_deltas {
+        let length = FILLER_HEAD.len() + varint_bytes(delta) + FILLER_TAIL.len();
+        put_varint(out, i64::try_from(length).unwrap_or(0));
+        out.extend_from_slice(&FILLER_HEAD);
+        put_varint(out, delta);
+        out.extend_from_slice(&FILLER_TAIL);
+    }
+}
+
+/// `None` if the records need more than `room_bytes`, or cannot be read. The destination's broker then judges the batch alone.
+fn put_batch(
+    out: &mut Vec<u8>,
+    batch: &RawBatch,
+    filled: &BatchHeader,
+    room_bytes: usize,
+) -> Option<()> {
+    let header = &batch.header;
+    let is_dense = i64::from(header.record_count) == i64::from(header.last_offset_delta) + 1;
+    let is_plain = !header.has(BatchHeader::LOG_APPEND_TIME) && !header.has(BatchHeader::CONTROL);
+    if !is_dense || !is_plain || header.size_bytes > room_bytes {
+        return None;
+    }
+    let records = decompress(batch.payload(), header.codec().ok()?, room_bytes).ok()?;
+    put_records(out, &records, batch, filled)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::wire::batch::Batches;
+    use crate::wire::encode::{BatchOptions, encode_raw_batch};
+    use crate::wire::records::{Header, Records};
+
+    const OPTIONS: FillOptions = FillOptions {
+        first_offset: 100,
+        end_offset: i64::MAX,
+        batch_bytes: 1 << 20,
+        timestamp: 5,
+    };
+
+    fn record(offset: i64) -> Record {
+        Record {
+            offset,
+            timestamp: 1_700_000_000_000 + offset,
+            key: Some(Bytes::from(format!("key {offset}"))),
+            value: (offset % 2 == 0).then(|| Bytes::from_static(b"value")),
+            headers: vec![Header {
+                key: Bytes::from_static(b"h"),
+                value: None,
+            }],
+        }
+    }
+
+    fn batch(offsets: Range<i64>, codec: Codec) -> RawBatch {
+        let records: Vec<_> = offsets.clone().map(record).collect();
+        let options = BatchOptions {
+            partition_leader_epoch: LeaderEpoch(3),
+            ..BatchOptions::plain(codec)
+        };
+        encode_raw_batch(&records, offsets.start, &options).unwrap()
+    }
+
+    fn hole(end_offset: i64) -> Part<'static> {
+        Part::Hole {
+            end_offset,
+            epoch: LeaderEpoch(4),
+        }
+    }
+
+    /// The records as a reader of the bytes finds them.
+    fn read(filled: &Filled) -> Vec<Record> {
+        let mut batches = Batches::new(filled.batch.bytes.clone(), usize::MAX);
+        let batch = batches.next().unwrap().unwrap();
+        assert_eq!(batch.header, filled.batch.header);
+        let records = Records::new(&batch, usize::MAX).unwrap();
+        records.map(Result::unwrap).collect()
+    }
+
+    #[test]
+    fn records_keep_their_offsets_between_fillers() {
+        let (one, other) = (
+            batch(200..203, Codec::Gzip),
+            batch(9_000..9_001, Codec::None),
+        );
+        let parts = [
+            hole(200),
+            Part::Batch(&one),
+            hole(9_000),
+            Part::Batch(&other),
+            hole(9_010),
+        ];
+        let filled = fill(&parts, OPTIONS).unwrap();
+        let records = read(&filled);
+        assert!(records.iter().map(|one| one.offset).eq(100..9_010));
+        let (fillers, real): (Vec<_>, Vec<_>) = records.into_iter().partition(is_filler);
+        assert_eq!(real, [200, 201, 202, 9_000].map(record));
+        assert!(fillers.iter().all(|one| one.timestamp == 5));
+        assert_eq!((filled.fillers, filled.batches), (8_906, 2));
+        let header = filled.batch.header;
+        assert_eq!(header.max_timestamp, record(9_000).timestamp);
+        assert_eq!(header.partition_leader_epoch, LeaderEpoch(4));
+    }
+
+    #[test]
+    fn a_batch_ends_at_its_limits() {
+        let one = batch(200..210, Codec::Lz4);
+        let parts = [hole(200), Part::Batch(&one), hole(i64::MAX)];
+        for (end_offset, expected) in [(150, 150), (209, 200), (210, 210), (i64::MAX, 200_100)] {
+            let options = FillOptions {
+                end_offset,
+                ..OPTIONS
+            };
+            let filled = fill(&parts, options).unwrap();
+            assert_eq!(filled.batch.header.end_offset(), expected, "{end_offset}");
+        }
+        for batch_bytes in [100, 1_000, 50_000] {
+            let options = FillOptions {
+                batch_bytes,
+                ..OPTIONS
+            };
+            let filled = fill(&parts, options).unwrap();
+            assert!(filled.batch.bytes.len() <= batch_bytes);
+            assert!(!read(&filled).is_empty());
+        }
+    }
+
+    #[test]
+    fn a_single_batch_without_a_hole_is_not_encoded_again() {
+        let one = batch(100..110, Codec::None);
+        assert!(fill(&[Part::Batch(&one)], OPTIONS).is_none());
+        let options = FillOptions {
+            end_offset: 110,
+            ..OPTIONS
+        };
+        assert!(fill(&[Part::Batch(&one), hole(200)], options).is_none());
+    }
+}
