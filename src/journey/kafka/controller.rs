@@ -1,6 +1,7 @@
 //! Replicas and leaders of partitions, and a second broker that registers for a takeover: the guest. The real broker follows the guest
 //! while the guest leads.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
@@ -19,6 +20,7 @@ const SESSION: Duration = Duration::from_secs(9);
 #[derive(Debug)]
 pub(super) struct Guest {
     pub(super) id: i32,
+    pub(super) host: Arc<str>,
     pub(super) port: u16,
     pub(super) is_fenced: bool,
     incarnation: Uuid,
@@ -129,6 +131,7 @@ impl State {
         response.broker_epoch = self.changes.try_into().unwrap();
         self.guest = Some(Guest {
             id: request.broker_id.0,
+            host: Arc::clone(&request.listeners[0].host),
             port: request.listeners[0].port,
             is_fenced: true,
             incarnation: request.incarnation_id,

@@ -8,6 +8,7 @@ use kafka_protocol::messages::create_topics_response::{
     CreatableTopicConfigs, CreatableTopicResult,
 };
 use kafka_protocol::messages::delete_topics_response::DeletableTopicResult;
+use kafka_protocol::messages::describe_cluster_response::DescribeClusterBroker;
 use kafka_protocol::messages::describe_configs_response::{
     DescribeConfigsResourceResult, DescribeConfigsResult, DescribeConfigsSynonym,
 };
@@ -175,7 +176,24 @@ impl State {
             .with_topics(topics.collect())
     }
 
-    pub(super) fn describe_cluster(&self, _: DescribeClusterRequest) -> DescribeClusterResponse {
+    pub(super) fn describe_cluster(
+        &self,
+        request: DescribeClusterRequest,
+    ) -> DescribeClusterResponse {
+        let guest = self.guest.iter();
+        let guest = guest.map(|guest| (guest.id, &*guest.host, guest.port, guest.is_fenced));
+        let brokers = [(BROKER, self.name, self.port, false)]
+            .into_iter()
+            .chain(guest);
+        let brokers =
+            brokers.filter(|(.., is_fenced)| request.include_fenced_brokers || !is_fenced);
+        let brokers = brokers.map(|(id, host, port, is_fenced)| {
+            DescribeClusterBroker::default()
+                .with_broker_id(id.into())
+                .with_host(text(host))
+                .with_port(port.into())
+                .with_is_fenced(is_fenced)
+        });
         let rights = match self.create_denied.is_empty() {
             true => ALL_RIGHTS,
             false => ALL_RIGHTS & !CREATE,
@@ -183,6 +201,7 @@ impl State {
         DescribeClusterResponse::default()
             .with_cluster_id(self.name.into())
             .with_controller_id(BROKER.into())
+            .with_brokers(brokers.collect())
             .with_cluster_authorized_operations(rights)
     }
 

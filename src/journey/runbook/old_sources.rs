@@ -19,8 +19,8 @@ const FAR: i64 = 300_000_000_000;
 /// A group that has consumers at the destination only.
 const READER: &str = "reader";
 
-/// Longer than the time after which truemirror takes a cleaner for stuck.
-const STUCK: Duration = Duration::from_secs(660);
+/// truemirror takes a cleaner for stuck after ten minutes. Kills can delay the start of these minutes.
+const STUCK: Duration = Duration::from_secs(720);
 
 /// The time at which truemirror meets offsets without records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
