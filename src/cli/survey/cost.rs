@@ -14,6 +14,7 @@ use crate::config::Fill;
 use crate::domain::fill::{
     Kind, LED_PARTITION_TIME, Means, Method, THRESHOLD, TURN_TIME, Way, choose, cost, rough_time,
 };
+use crate::domain::topics::cleaning::excluded_key;
 use crate::domain::types::BrokerId;
 use crate::kafka::cleaner::broker_obstacle;
 use crate::takeover::TURN_PARTITIONS;
@@ -74,6 +75,7 @@ pub(in crate::cli) async fn estimate(
         true => broker_obstacle(&destination.cluster, &brokers, destination.timeout).await,
         false => Ok(None),
     };
+    let excluded = excluded_key(|key| pair.mirror.topics.config_exclude.matches(key));
     let nodes = destination.metadata.brokers.values();
     let hosts: BTreeSet<_> = nodes.map(|node| &node.address.host).collect();
     let memory_bytes = pair.config.limits.memory_bytes / pair.config.mirrors.len().max(1);
@@ -82,7 +84,7 @@ pub(in crate::cli) async fn estimate(
         has_takeover_table: pair.config.destination.takeover.is_some(),
         hosts: number(hosts.len()).max(1),
         served_in_turn: number(memory_bytes / MEMORY_OF_SERVED_PARTITION).max(1),
-        cleaner_obstacle: cleaner_obstacle.ok().flatten(),
+        cleaner_obstacle: excluded.or_else(|| cleaner_obstacle.ok().flatten()),
     };
     Costs {
         topics: found.topics.iter().map(|one| setup.topic(one)).collect(),

@@ -28,6 +28,14 @@ pub(crate) const KEYS: [&str; 5] = [
     DELETE_DELAY,
 ];
 
+/// Why no bulk fill can begin, if the operator has excluded one of the [`KEYS`].
+pub(crate) fn excluded_key(config_exclude: impl Fn(&str) -> bool) -> Option<String> {
+    let key = KEYS.into_iter().find(|key| config_exclude(key))?;
+    Some(format!(
+        "mirror.topics.config_exclude names {key}, which truemirror must set for the cleaner"
+    ))
+}
+
 /// The keys that are not held otherwise.
 const ADDED_KEYS: [&str; 4] = [DIRTY_RATIO, COMPACTION_LAG, SEGMENT_MS, DELETE_DELAY];
 

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use crate::domain::error_chain::chain;
-use crate::domain::topics::cleaning::KEYS;
+use crate::domain::topics::cleaning::excluded_key;
 use crate::domain::types::{BrokerId, TopicId, TopicPartition};
 use crate::kafka::cleaner::obstacle;
 use crate::kafka::cluster::{Cluster, Lane};
@@ -34,10 +34,8 @@ pub(super) fn known_obstacle(
     cx: &Context,
 ) -> Option<String> {
     let excluded = &cx.parts.config.topics.config_exclude;
-    if let Some(key) = KEYS.iter().find(|key| excluded.matches(key)) {
-        return Some(format!(
-            "mirror.topics.config_exclude names {key}, which truemirror must set for the cleaner"
-        ));
+    if let Some(obstacle) = excluded_key(|key| excluded.matches(key)) {
+        return Some(obstacle);
     }
     let broker = replicas.iter().find(|broker| stuck.contains(*broker))?;
     Some(format!(
