@@ -17,6 +17,9 @@ const OFFSETS: usize = 200_000;
 /// The maximum size of the source's records in one batch, before compression.
 const RECORD_BYTES: usize = 512 * 1024;
 
+/// The time of fillers. A broker rolls a segment only for a batch that is later than its first batch.
+const TIMESTAMP: i64 = 0;
+
 const ZSTD_LEVEL: i32 = 1;
 
 /// A filler in front of its offset: no attributes, and the base timestamp of the batch.
@@ -46,8 +49,6 @@ pub(crate) struct FillOptions {
     /// The batch ends here at the latest. A hole is cut, and a batch of the source is left out.
     pub(crate) end_offset: i64,
     pub(crate) batch_bytes: usize,
-    /// The timestamp of the fillers.
-    pub(crate) timestamp: i64,
 }
 
 /// A batch with fillers and records.
@@ -81,7 +82,7 @@ fn encode(parts: &[Part<'_>], options: FillOptions, end_offset: i64) -> Option<F
         partition_leader_epoch: LeaderEpoch::NONE,
         attributes: codec_bits(Codec::Zstd),
         last_offset_delta: 0,
-        base_timestamp: options.timestamp,
+        base_timestamp: TIMESTAMP,
         max_timestamp: -1,
         producer_id: ProducerId::NONE,
         producer_epoch: ProducerEpoch(-1),
@@ -107,7 +108,7 @@ fn encode(parts: &[Part<'_>], options: FillOptions, end_offset: i64) -> Option<F
                     first_delta..end.checked_sub(options.first_offset)?,
                 );
                 fillers = fillers.saturating_add(end.abs_diff(next));
-                (end, options.timestamp, epoch)
+                (end, TIMESTAMP, epoch)
             }
             Part::Batch(batch)
                 if batch.header.base_offset == next && batch.header.end_offset() <= end_offset =>
@@ -186,7 +187,6 @@ mod tests {
         first_offset: 100,
         end_offset: i64::MAX,
         batch_bytes: 1 << 20,
-        timestamp: 5,
     };
 
     fn record(offset: i64) -> Record {
@@ -245,7 +245,7 @@ mod tests {
         assert!(records.iter().map(|one| one.offset).eq(100..9_010));
         let (fillers, real): (Vec<_>, Vec<_>) = records.into_iter().partition(is_filler);
         assert_eq!(real, [200, 201, 202, 9_000].map(record));
-        assert!(fillers.iter().all(|one| one.timestamp == 5));
+        assert!(fillers.iter().all(|one| one.timestamp == 0));
         assert_eq!((filled.fillers, filled.batches), (8_906, 2));
         let header = filled.batch.header;
         assert_eq!(header.max_timestamp, record(9_000).timestamp);

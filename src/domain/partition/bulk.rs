@@ -34,10 +34,9 @@ pub(crate) enum Gate {
     /// All entries, with control records for holes.
     Open,
     Shut,
-    /// The offsets below `end_offset`, with fillers of this `timestamp` for holes.
+    /// The offsets below `end_offset`, with fillers for holes.
     Bulk {
         end_offset: i64,
-        timestamp: i64,
     },
     /// Only the batch or the control record at `offset`. It rolls the segment.
     Closing {
@@ -437,8 +436,8 @@ impl<T: TimePoint + Sub<Output = Duration>> Run<T> {
         }
     }
 
-    /// A broker rolls a segment for a batch that is later than the segment's first batch. So the last entry is kept back, the fillers have
-    /// the time of the first record, and the first batch ends with the first batch of the source.
+    /// A broker rolls a segment for a batch that is later than the segment's first batch. So the last entry is kept back, and the
+    /// first batch ends with the first batch of the source.
     fn fill(&mut self, inputs: &BulkInputs<'_, T>) -> BulkTask {
         let (copied, goal) = (self.copied, self.goal(self.copied, inputs));
         let next_end = match inputs.next_batch {
@@ -462,7 +461,6 @@ impl<T: TimePoint + Sub<Output = Duration>> Run<T> {
             let last_offset = goal.map_or(copied, |goal| goal.end_offset.saturating_sub(1));
             self.gate = Gate::Bulk {
                 end_offset: first.map_or(last_offset, |first| first.end_offset.min(last_offset)),
-                timestamp: goal.and_then(|goal| goal.timestamp).unwrap_or(0).max(0),
             };
         }
         BulkTask::Wait
@@ -592,10 +590,7 @@ mod tests {
         );
         bulk.observed(Filling, Ok(true), at(0));
         for (copied, end_offset) in [(0, 12), (12, 999)] {
-            let gate = Gate::Bulk {
-                end_offset,
-                timestamp: 7_010,
-            };
+            let gate = Gate::Bulk { end_offset };
             assert_eq!(step(&mut bulk, &inputs(Filling, copied)), (Wait, gate));
         }
         let reason = bulk.reason(at(0)).unwrap();

@@ -45,7 +45,7 @@ pub(super) fn join_next(
         .min(partition.machine().config().max_batch_bytes)
         .min(memory.free_bytes(broker));
     let end_offset = match partition.bulk().gate() {
-        Gate::Bulk { end_offset, .. } => end_offset,
+        Gate::Bulk { end_offset } => end_offset,
         Gate::Open | Gate::Shut | Gate::Closing { .. } => i64::MAX,
     };
     let batches = partition

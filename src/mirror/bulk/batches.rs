@@ -38,14 +38,11 @@ pub(crate) fn bulk_next(
     cx: &Context,
     effects: &mut Effects,
 ) -> Front {
-    let (end_offset, timestamp) = match partition.bulk().gate() {
+    let end_offset = match partition.bulk().gate() {
         Gate::Open => return Front::Plain,
         Gate::Shut => return Front::Held,
         Gate::Closing { offset } => return close(partition, offset, cx, effects),
-        Gate::Bulk {
-            end_offset,
-            timestamp,
-        } => (end_offset, timestamp),
+        Gate::Bulk { end_offset } => end_offset,
     };
     let (queue, machine) = (partition.queue(), partition.machine());
     let Some(first_offset) = machine.cursor().filter(|cursor| *cursor < end_offset) else {
@@ -74,7 +71,6 @@ pub(crate) fn bulk_next(
         first_offset,
         end_offset,
         batch_bytes: machine.config().max_batch_bytes,
-        timestamp,
     };
     let parts: Vec<_> = entries().map(part).collect();
     let Some(filled) = fill(&parts, options) else {
