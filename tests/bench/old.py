@@ -160,8 +160,8 @@ def check(pair: Pair, name: str, topic: str) -> tuple[str, bool]:
     """The rows of `check` with the cost of the copy or with a failure, and whether `check` lets the copy begin."""
     done = command(pair, name, topic, "check", "--json")
     assert done.stdout, f"check of {name}: {done.stderr}"
-    rows = [row for row in json.loads(done.stdout)["rows"] if row["check"] in ("prefix", "fill") or row["result"] == "FAIL"]
-    lines = [f"{'':<12}{row[key]}" for row in rows for key in ("found", "what_to_do") if row[key]]
+    rows = [row for row in json.loads(done.stdout)["rows"] if row["check"] in ("prefix", "holes", "fill") or row["result"] == "FAIL"]
+    lines = [f"{'':<12}{line}" for row in rows for key in ("found", "what_to_do") for line in row[key].splitlines()]
     return "\n".join(lines) or f"{'':<12}check names no cost", done.returncode == 0
 
 
@@ -205,7 +205,9 @@ def progress_of_truemirror(pair: Pair, case: Case) -> Callable[[], tuple[float, 
         failed = [one["reason"] for one in partitions if one["state"] == "FAILED" and one["permanent"]]
         assert not failed, f"a partition is FAILED: {failed[0]}"
         reached = sum(one.get("destination_log_end_offset") or 0 for one in partitions)
-        complete = [one for one in partitions if one["state"] == "MIRRORING" and one.get("destination_high_watermark") == case.end]
+        # Clients cannot read a partition that truemirror still leads.
+        mirroring = [one for one in partitions if one["state"] == "MIRRORING" and "as broker" not in (one.get("reason") or "")]
+        complete = [one for one in mirroring if one.get("destination_high_watermark") == case.end]
         return reached / (case.partitions * case.end), len(complete) == case.partitions
     return look
 
