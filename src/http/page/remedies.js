@@ -1,4 +1,4 @@
-// The remedies of docs/failures.md and of the alerts. Must not touch the document.
+// The remedies of docs/failures.md, of slow copies and of the alerts. Must not touch the document.
 
 /** The rows of the tables of reasons: words of the reason, the cause and the remedy. */
 function readRemedies(markdown) {
@@ -31,6 +31,30 @@ function failuresOf(partitions, rows) {
   const keyOf = (same) => [same[0].mirror, same[0].permanent, rowOf(same).remedy, rowOf(same).cause || reasons.indexOf(same)];
   return groupsOf(reasons, keyOf).map((same) => ({ ...rowOf(same[0]), reasons: same }));
 }
+
+/** The reasons of slow copies that need an operator, as in docs/runbook.md. */
+const SLOW_FILLS = [
+  {
+    words: "which is stuck",
+    remedy: 'repair the cleaner of that broker. Or set `method = "control-records"` and mirror the topic again. Records are still copied',
+    isBad: true,
+  },
+  { words: "cannot remove the empty records of a gap", remedy: "grant `Delete` on the topic. The stop then goes on by itself", isBad: true },
+  {
+    words: "cannot lead the partition as a broker",
+    remedy: "remove the cause that the reason names. `truemirror check` tests the controllers and the rights",
+  },
+  {
+    words: "this gap takes control records",
+    remedy: 'stop the consumers of the topic at the destination, or grant the right that the reason names. Or set `method = "takeover"`',
+  },
+  {
+    words: "control records fill the holes",
+    remedy: 'wait, or set `method = "takeover"`. For a bulk fill, remove the cause that the reason names and mirror the topic again',
+  },
+];
+
+const slowFillOf = (one) => (one.state === "FAILED" ? undefined : SLOW_FILLS.find(({ words }) => one.reason?.includes(words)));
 
 /** A transaction that is open for longer is an alert. */
 const OPEN_MINUTES = 15;
@@ -91,6 +115,13 @@ function obstaclesOf(status, partitions, now) {
       const words = `truemirror does not mirror topic${topics.length === 1 ? "" : "s"} ${listInWords(topics, 5)}: ${reasonOf(same[0])}`;
       add(`Mirror ${mirror.name}: ${words}`, null, true, { mirror: mirror.name, topics });
     }
+    for (const same of groupsOf(own.filter(slowFillOf), (one) => slowFillOf(one).words)) {
+      const [first] = same;
+      const { remedy, isBad } = slowFillOf(first);
+      const others = same.length > 1 ? ` and ${count(same.length - 1)} more like it` : "";
+      const about = { mirror: mirror.name, topics: topicsOf(same) };
+      add(`Mirror ${mirror.name}, ${first.topic}-${first.partition}${others}: ${first.reason}`, remedy, isBad, about);
+    }
     if (mirror.switch) add(`Mirror ${mirror.name}: ${mirror.switch}`, "wait for its end, and start no client at the destination before");
     if (mirror.write_fence) add(`Mirror ${mirror.name}: ${mirror.write_fence}`, "nothing, if no producer is to write to the source");
     for (const { name: job, last_error } of jobsOf(mirror, status.peers)) {
@@ -118,7 +149,7 @@ function obstaclesOf(status, partitions, now) {
       "start it again. If you removed it on purpose, do nothing: this entry goes after six hours",
     );
   }
-  const isLate = (one) => one.mirrors && one.lag_seconds > LAG_SECONDS;
+  const isLate = (one) => one.mirrors && one.lag_seconds > LAG_SECONDS && !slowFillOf(one);
   const late = partitions.filter(isLate);
   if (late.length) {
     add(

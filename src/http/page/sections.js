@@ -135,10 +135,11 @@ function details(one, status, remedies, now) {
   const figure = (number) => (isKnown(number) ? String(number) : one.state === "STOPPED" ? "-" : "unknown");
   const scope = scopeOf([one], serverOf(status));
   const reason = reasonInWords(one);
+  const remedy = (one.state === "FAILED" ? remedyOf(one.reason ?? "", remedies) : slowFillOf(one))?.remedy;
   const rows = [
     ["State", `${one.state}: ${STATES[one.state]}`],
     ["Reason", reason && withCommands(reason, scope)],
-    ["Remedy", one.state === "FAILED" ? marked(remedyOf(one.reason ?? "", remedies).remedy, scope) : ""],
+    ["Remedy", remedy ? marked(remedy, scope) : ""],
     ["Owner", owner],
     ["Source offset", figure(one.source_last_stable_offset)],
     ["Destination offset", figure(one.destination_high_watermark)],
@@ -164,7 +165,7 @@ const SEE_TO_DO = 'the reason and the remedy stand under "To do"';
 
 /** The line above the rows of a partition and its like. Reasons that another section has are not repeated. */
 function headingOf(one) {
-  if (one.state === "FAILED") return SEE_TO_DO;
+  if (one.state === "FAILED" || slowFillOf(one)) return SEE_TO_DO;
   return one.open_transaction && !isStalled(one) ? 'the reason stands under "Open transactions"' : reasonInWords(one);
 }
 

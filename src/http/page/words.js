@@ -5,7 +5,7 @@ const STATES = {
   FAILED: "the reason names the cause",
   WAITING: "MIRRORING, but a cluster or a process does not answer",
   UNKNOWN: "truemirror has not looked at the partition yet",
-  LOG_TRUNCATION: "truemirror compares both logs before the first append",
+  LOG_TRUNCATION: "truemirror compares both logs, or the copy can show fillers",
   EPOCH_FENCING: "the source has a new leader; truemirror checks its log",
   PAUSING: "truemirror waits for the last answers before PAUSED",
   PAUSED: "an operator paused the topic",

@@ -200,6 +200,42 @@ async fn a_rescue_that_waits_for_a_right_gets_no_advice_to_delete() {
 }
 
 #[tokio::test]
+async fn a_slow_fill_has_its_remedy_and_a_quick_one_its_progress() {
+    let mut status = healthy(30);
+    for one in &mut status.mirrors[0].partitions {
+        let (state, reason) = match &*one.topic {
+            "orders-0" => (
+                PartitionState::LogTruncation,
+                "waits for the cleaner of broker 2, which is stuck: it has removed no filler",
+            ),
+            "orders-1" => (
+                PartitionState::Mirroring,
+                "this gap takes control records, which are slow, because group g reads the topic",
+            ),
+            _ => (
+                PartitionState::LogTruncation,
+                "filling holes in bulk, 0 to 99: 75 left, about 30s",
+            ),
+        };
+        one.state = state;
+        one.reason = Some(reason.to_owned());
+        one.lag_seconds = Some(600.0);
+    }
+    let shown = shown(&opened(status, Access::default(), "").await);
+    for (words, times) in [
+        ("orders-0-0 and 9 more like it: waits for the cleaner", 1),
+        ("repair the cleaner of that broker", 1),
+        ("because group g reads the topic", 1),
+        ("stop the consumers of the topic", 1),
+        ("75 left, about 30s", 1),
+        // More memory does not shorten a fill.
+        ("limits.memory", 0),
+    ] {
+        assert_eq!(shown.matches(words).count(), times, "{words} in {shown}");
+    }
+}
+
+#[tokio::test]
 async fn a_dead_source_is_said_with_the_remedy() {
     let mut status = healthy(10);
     let mirror = &mut status.mirrors[0];
