@@ -456,6 +456,7 @@ fn every_reason_is_one_that_the_program_gives() {
         .captures_iter(&owners)
         .filter_map(|found| Some(found.get(1).or_else(|| found.get(2))?.as_str()))
         .collect();
+    let runbook = rows(&read("docs/runbook.md"));
     let rows = rows(&read("docs/failures.md"));
     let (mut faults, mut labels) = (Vec::new(), BTreeSet::new());
     for (_, cells) in rows.iter().filter(|(_, cells)| cells.len() == 4) {
@@ -466,6 +467,19 @@ fn every_reason_is_one_that_the_program_gives() {
             }
         }
     }
+    let slow = runbook
+        .iter()
+        .filter(|(heading, _)| heading == "A copy is slow");
+    let mut slow: Vec<&str> = slow.flat_map(|(_, cells)| code_spans(&cells[0])).collect();
+    let page = read("src/http/page/remedies.js");
+    let on_page = page.split("words: \"").skip(1);
+    slow.extend(on_page.filter_map(|rest| rest.split('"').next()));
+    assert!(slow.len() > 10, "{slow:?}");
+    slow.retain(|reason| !said.contains(reason));
+    faults.extend(
+        slow.iter()
+            .map(|reason| format!("{reason:?} is never said")),
+    );
     report(&faults);
     assert!(rows.len() > 30, "{rows:#?}");
     assert_eq!(labels, kinds, "labels of truemirror_failures_total");
