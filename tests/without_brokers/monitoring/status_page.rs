@@ -221,7 +221,7 @@ async fn a_slow_fill_has_its_remedy_and_a_quick_one_its_progress() {
         one.reason = Some(reason.to_owned());
         one.lag_seconds = Some(600.0);
     }
-    let shown = shown(&opened(status, Access::default(), "").await);
+    let shown = shown(&opened(status, Access::default(), "#topic=orders-2").await);
     for (words, times) in [
         ("orders-0-0 and 9 more like it: waits for the cleaner", 1),
         ("repair the cleaner of that broker", 1),
