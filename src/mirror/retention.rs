@@ -18,7 +18,6 @@ use super::partition::{Partition, Partitions};
 use super::response::{PartitionResponse, Response};
 use crate::domain::fill::{FillStage, Method};
 use crate::domain::partition::{Beginning, Cause, Event, Prefix, Trim};
-use crate::domain::state_topic::state::PartitionState;
 use crate::domain::types::{BrokerId, TopicPartition};
 use crate::kafka::cluster::{Cluster, Lane};
 use crate::kafka::offsets::{OffsetKind, PartitionError, delete_records};
