@@ -49,6 +49,8 @@
 //!
 //! | subject | file |
 //! |---|---|
+//! | Offsets without records are left out, filled in bulk or filled with control records | `domain/fill.rs`; `mirror/partition/fill.rs` finds the stretch ahead |
+//! | The time and disk space that `init`, `check` and `plan` announce | `cli/survey/cost.rs`; `stretches.rs` and `samples.rs` beside it read the clusters |
 //! | An open transaction is held back | `mirror/fetch/transactions.rs` |
 //! | A stop finds the source dead | `mirror/stop/source_liveness.rs` |
 //! | A stop writes a control record, or none | `domain/partition/late.rs`; `mirror/ownership.rs` holds back the appends of a former owner |
@@ -56,6 +58,10 @@
 //! | A stop raises the leader epochs | `domain/failover/epochs.rs`; `sync/epochs` holds the elections |
 //! | Producers write to the source after a stop | `sync/source_watch`; `domain/failover/forgotten_producers.rs` decides |
 //! | A switch proves that the copy is complete | `domain/failover/switch.rs`; `sync/switch` does its steps, `domain/shard/switches.rs` records them |
+//! | A gap is filled like a prefix | `mirror/gaps.rs`; `kafka/readers.rs` finds the groups that read the topic |
+//! | Holes of a compacted topic are filled in bulk | `domain/partition/bulk.rs` decides, `scans.rs` beside it waits for the cleaners; `mirror/partition/bulk.rs` writes the stages, `mirror/bulk` sends the requests; `wire/fillers.rs` makes the bytes |
+//! | The topic configs of a bulk fill | `domain/topics/cleaning.rs`; `sync/fill_configs.rs` sets them, `kafka/cleaner.rs` observes the brokers |
+//! | A partition leaves out offsets in a turn as a broker | `mirror/turns` gathers the partitions, `feed.rs` reads the source, `chunks.rs` makes the bytes; `mirror/partition/turn.rs` holds the partition still; `domain/partition/turn_failures.rs` pauses its turns |
 //! | A topic is created | `sync/topics/create.rs` |
 //! | A group offset is committed | `sync/groups/commit.rs`; `sync/groups/inherited.rs` moves groups back after a truncation |
 //! | The commits at the destination that are truemirror's own | `domain/groups/own_commits.rs` |
@@ -65,6 +71,8 @@
 //! | A key of `client.properties` | `config/client_properties.rs`; `security/store.rs` opens JKS and PKCS12 |
 //! | The writer of each offset, and the end of an earlier mirror | `domain/failback/history.rs`; `coordinator/earlier.rs` reads both state topics |
 //! | Whose turn it is in a pair of mirrors | `domain/failback/turns.rs`; `coordinator/turns.rs` claims and starts |
+//! | The brokers get a jump or batches with holes from truemirror | `domain/takeover/served_log.rs` decides; `takeover/serve.rs` checks the logs, `takeover/logs.rs` responds |
+//! | The partitions of a killed process go back to their brokers | `takeover/strays.rs` finds them, `takeover/group.rs` takes the steps |
 //! | An existing topic continues | `verify/alignment.rs` |
 //! | The records that `on_divergence` would remove, and the rights for every later step | `removal` |
 //! | The write fence of a switch | `sync/write_fence.rs`; `sync/topics/hand_over.rs` takes it over on the way back |
@@ -88,15 +96,15 @@
 //! |---|---|---|
 //! | `main` | command line, logging, exit code | everything |
 //! | [`app`] | builds, starts and stops the parts | everything below but [`cli`] and [`verify`] |
-//! | [`cli`] | the commands, one file or directory for each; `survey` reads both clusters for `check` and `plan` | [`config`], [`coordinator`] (reads the state topic), [`domain`], [`kafka`], `removal`, [`security`], [`takeover`], [`verify`], [`wire`] |
+//! | [`cli`] | the commands, one file or directory for each; `survey` reads both clusters for `check`, `plan` and `init` | [`config`], [`coordinator`] (reads the state topic), [`domain`], [`kafka`], `removal`, [`security`], [`takeover`], [`verify`], [`wire`] |
 //! | [`http`] | metrics, health, status, the status page; changes nothing | [`config`], [`domain`], [`metrics`], [`security`], [`wire`] |
-//! | [`mirror`] | the data path of one mirror | [`config`], [`coordinator`], [`domain`], [`kafka`], [`metrics`], [`verify`], [`wire`] |
+//! | [`mirror`] | the data path of one mirror | [`config`], [`coordinator`], [`domain`], [`kafka`], [`metrics`], [`takeover`], [`verify`], [`wire`] |
 //! | [`sync`] | topics, partitions, configs, groups, ACLs, quotas | [`config`], [`coordinator`], [`domain`], [`kafka`], [`metrics`], `removal`, [`rescue`], [`takeover`], [`verify`], [`wire`] |
 //! | `removal` | which records `on_divergence` would remove, and whether every later step is allowed; changes nothing | [`config`], [`domain`], [`kafka`], [`rescue`], [`takeover`], [`verify`], [`wire`] |
 //! | [`rescue`] | saves the records that only the destination has, before their log is deleted | [`domain`], [`kafka`], [`wire`] |
 //! | [`coordinator`] | the state topic: who decides, and what it says | [`domain`], [`kafka`], [`metrics`], [`wire`] |
 //! | [`server`] | the listener for other processes and operators | [`config`], [`coordinator`], [`domain`], [`metrics`], [`security`], [`wire`] |
-//! | [`takeover`] | removes the end of logs at the destination, as a broker for a moment | [`config`], [`domain`], [`kafka`], [`security`], [`wire`] |
+//! | [`takeover`] | as a broker for a moment: removes the end of logs at the destination, starts them later, or adds batches with holes | [`config`], [`domain`], [`kafka`], [`security`], [`wire`] |
 //! | [`verify`] | compares two clusters as their consumers see them | [`domain`], [`kafka`], [`wire`] |
 //! | [`kafka`] | the client: connections, logins, leaders, requests | [`config`], [`domain`], [`security`], [`wire`] |
 //! | [`security`] | secrets, certificates and users in files that change; TLS | [`config`], [`domain`], [`wire`] |
@@ -117,9 +125,10 @@
 //! | cursor | the next offset that the destination needs |
 //! | `_end` offset | exclusive: the next offset; `_start` and `first_` are inclusive |
 //! | last stable offset | all transactions of the source below this offset are decided; a fetcher reads nothing beyond it |
-//! | hole, filler | offsets at which consumers of the source see no record; the control record at such an offset |
+//! | hole, filler | offsets at which consumers of the source see no record; the control record at such an offset, or the record without a key of a bulk fill |
 //! | prefix | the offsets in front of a source log that begins above 0 |
 //! | gap | offsets whose records the source removed before they were copied |
+//! | stretch | the prefix, the gap or the holes that lie ahead of a partition |
 //! | undecided | offsets behind the last stable offset |
 //! | lag | offsets from the destination's high watermark to the source's last stable offset |
 //! | backlog | records of a partition that did not fit into the response to a long poll |
@@ -135,6 +144,7 @@
 //! | fence | a control record with a raised producer epoch, after which brokers refuse late requests; the first filler is one, and most stops need none |
 //! | write fence | the ACL of `switch --fence`, which denies Write on a source topic |
 //! | pair, turn | two mirrors in opposite directions; the time in which one of them copies a topic |
+//! | turn as a broker | one registration of truemirror at the destination, in which it leads partitions to leave out offsets |
 //! | foreign writer | another program that writes to a mirrored topic at the destination |
 //!
 //! # Pitfalls
@@ -143,7 +153,7 @@
 //!
 //! - **Simulations test the decisions.** `domain/append/model.rs` has one broker partition and finds faults of the append algorithm.
 //!   `mirror/simulation` has up to three partitions with elections, frozen brokers and frozen processes. `journey` has whole processes, commands and applications,
-//!   through failovers and ways back. `domain/takeover/model.rs` has the replicas of a truncation.
+//!   through failovers and ways back. `domain/takeover/model.rs` has the replicas of a truncation, a jump and a served log.
 //! - **Sequence and log end are read under one leader epoch.** An election can remove the tail of a log, and a late request can grow it again:
 //!   an old sequence then fits by chance.
 //! - **The first batch after a resume goes alone.** A late request can slip in between the two reads, and the broker can take our batch for a

@@ -42,8 +42,12 @@ pub(crate) enum Step {
     HoldConfigs,
     /// `sync` does not repeat a failed hold for a topic that is being stopped.
     AllowHoldAgain,
+    /// Find the groups that read the topics with a gap.
+    ReadGroups,
     ReadWatermark,
     Trim,
+    /// The partition waits for a turn as a broker.
+    Turn,
     ReadSourceEnds,
     ReadUndecided(Range<i64>),
 }
@@ -68,6 +72,7 @@ pub(crate) enum Timer {
     WriteState(PartitionKey),
     Starts,
     RestingEnds,
+    Turn,
     RateLimit(Side),
 }
 

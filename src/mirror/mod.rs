@@ -13,11 +13,13 @@
 //! another part: this file routes.
 
 mod append;
+mod bulk;
 mod compare;
 mod config_holds;
 mod context;
 mod effects;
 mod fetch;
+mod gaps;
 mod keys;
 mod memory;
 mod offsets;
@@ -34,6 +36,7 @@ pub(crate) mod status;
 mod stop;
 #[cfg(test)]
 mod tests;
+mod turns;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -44,12 +47,14 @@ use tokio::time::{Instant, sleep_until};
 use tracing::warn;
 
 use self::append::{Appenders, Markers, Reads};
+use self::bulk::Bulks;
 use self::compare::{Aligner, Verifier};
 use self::config_holds::ConfigHolds;
 use self::context::Context;
 pub use self::context::MirrorParts;
 use self::effects::{Effects, Step, TICK, Timer};
 use self::fetch::Fetchers;
+use self::gaps::Gaps;
 use self::keys::{PartitionKey, Tag};
 use self::memory::Memory;
 use self::partition::Partitions;
@@ -59,6 +64,7 @@ use self::state_reader::StateReader;
 use self::state_writer::StateWriter;
 use self::status::{Limits, OpenTransactions, REPORT_EVERY, Reporter};
 use self::stop::Stops;
+use self::turns::Turns;
 use crate::domain::append::{AppendMachine, Effect, PRODUCER_EXPIRATION};
 use crate::domain::partition::{Event, State};
 use crate::kafka::cluster::{Leaders, Side};
@@ -67,6 +73,9 @@ use crate::kafka::group::Membership;
 /// When the mirror ends, it awaits the responses in flight for this time. If a response is missing, the next start reads the destination's
 /// log.
 const END_GRACE: Duration = Duration::from_millis(2_500);
+
+/// The same for a turn as a broker. The clients of its partitions would otherwise wait until the session of this broker ends.
+pub(crate) const TURN_GRACE: Duration = Duration::from_secs(10);
 
 /// Runs the data path of one mirror until it is stopped. Then it awaits the responses in flight.
 pub async fn run(parts: MirrorParts) {
@@ -89,7 +98,10 @@ struct Mirror {
     aligner: Aligner,
     verifier: Verifier,
     retention: Retention,
+    gaps: Gaps,
+    bulks: Bulks,
     stops: Stops,
+    turns: Turns,
     config_holds: ConfigHolds,
     open_transactions: OpenTransactions,
     reporter: Reporter,
@@ -115,6 +127,7 @@ impl Mirror {
         ] {
             effects.wake_at(cx.started_at, timer);
         }
+        let (fetchers, appenders) = (Fetchers::new(&cx), Appenders::new(&cx));
         Self {
             effects,
             partitions: Partitions::default(),
@@ -125,8 +138,9 @@ impl Mirror {
                 source_leaders: cx.parts.source.watch(),
                 destination_leaders: cx.parts.destination.watch(),
             },
-            fetchers: Fetchers::new(&cx),
-            appenders: Appenders::new(&cx),
+            turns: Turns::new(fetchers.pace(), appenders.pace(), &cx),
+            fetchers,
+            appenders,
             markers: Markers::default(),
             reads: Reads::default(),
             state_reader: StateReader::default(),
@@ -134,6 +148,8 @@ impl Mirror {
             aligner: Aligner::default(),
             verifier: Verifier::default(),
             retention: Retention::default(),
+            gaps: Gaps::default(),
+            bulks: Bulks::default(),
             stops: Stops::default(),
             config_holds: ConfigHolds::default(),
             open_transactions: OpenTransactions::default(),
@@ -143,13 +159,20 @@ impl Mirror {
     }
 
     async fn run(&mut self) {
-        let (stop, mut give_up_at, mut topics_at) =
+        let (stop, mut ended_at, mut topics_at) =
             (self.cx.parts.stop.clone(), None, Instant::now());
         loop {
             self.work();
             if self.cx.is_ending {
-                let give_up_at = *give_up_at.get_or_insert_with(|| Instant::now() + END_GRACE);
-                if self.appenders.in_flight() == 0 || give_up_at <= Instant::now() {
+                // The partitions of a turn withdraw, so that their brokers get them back at once.
+                self.advance_turns();
+                let waited = ended_at.get_or_insert_with(Instant::now).elapsed();
+                let grace = if self.turns.leads() {
+                    TURN_GRACE
+                } else {
+                    END_GRACE
+                };
+                if self.appenders.in_flight() == 0 && !self.turns.is_running() || waited >= grace {
                     break;
                 }
             }
@@ -185,6 +208,9 @@ impl Mirror {
             }
         }
         self.reporter.report_memory(0, &self.cx);
+        if self.turns.leads() {
+            warn!(mirror = %self.cx.name, "mirror ended during a turn as a broker; the next start gives the partitions back to their brokers");
+        }
         let unanswered = self.appenders.in_flight();
         if unanswered > 0 {
             warn!(mirror = %self.cx.name, unanswered, "mirror ended with unanswered appends; the next start continues at the end of the copy");
@@ -213,6 +239,7 @@ impl Mirror {
             self.stops.send(cx, effects);
             self.markers.send(partitions, cx, effects);
             self.aligner.send(partitions, cx, effects);
+            self.bulks.send(partitions, cx, effects);
             self.appenders.send(partitions, memory, cx, effects);
             self.fetchers.send(partitions, memory, cx, effects);
             self.take_steps();
@@ -247,6 +274,7 @@ impl Mirror {
 
     fn follow_destination_leaders(&mut self) {
         self.changes.destination_leaders.mark_unchanged();
+        self.turns.replicas_changed();
         append::follow_leaders(&mut self.partitions, &self.cx, &mut self.effects);
         self.follow_source_leaders();
     }
@@ -260,6 +288,16 @@ impl Mirror {
     fn read_states(&mut self) {
         self.state_reader
             .read(&mut self.partitions, &self.cx, &mut self.effects);
+        self.take_steps();
+    }
+
+    fn advance_turns(&mut self) {
+        self.turns.advance(
+            &mut self.partitions,
+            &mut self.memory,
+            &self.cx,
+            &mut self.effects,
+        );
         self.take_steps();
     }
 
@@ -284,9 +322,14 @@ impl Mirror {
         match step {
             Step::Reconcile => partition.on(Event::Reconcile, cx, effects),
             Step::Begin => retention::begin(partition, cx, effects),
-            Step::Copy => partition.on(Event::Copy, cx, effects),
+            Step::Copy => {
+                gaps::finish(partition, cx, effects);
+                partition.consider_bulk(cx);
+                partition.on(Event::Copy, cx, effects);
+            }
             Step::Advance => match partition.state() {
                 State::Stopping { .. } => {
+                    gaps::advance_stop(partition, cx, effects);
                     let inputs =
                         stop::inputs(partition, self.fetchers.is_in_backlog(partition), cx);
                     partition.on(Event::StopStep(inputs), cx, effects);
@@ -306,12 +349,17 @@ impl Mirror {
                     self.follow_source_leaders();
                 }
             }
-            Step::Append => self.appenders.list(partition, cx),
+            Step::Append => {
+                self.bulks.advance(partition, cx, effects);
+                self.appenders.list(partition, cx);
+            }
             Step::WriteState => self.state_writer.wake(key),
             Step::HoldConfigs => self.config_holds.request(&partition.name().topic, cx),
             Step::AllowHoldAgain => self.config_holds.forget(&partition.name().topic),
+            Step::ReadGroups => self.gaps.read_groups(cx, effects),
             Step::ReadWatermark => self.reads.read_watermarks(partitions, &[key], cx, effects),
             Step::Trim => retention::trim(partitions, &[key], cx, effects),
+            Step::Turn => self.turns.queue(key, effects),
             Step::ReadSourceEnds => self.stops.read_source_ends(partition, cx),
             Step::ReadUndecided(range) => stop::read_undecided(partition, range, cx, effects),
             Step::Machine(effect) => match effect {
@@ -431,10 +479,17 @@ impl Mirror {
             Response::RestingEnds(source, destination) => {
                 status::resting_ends_read(partitions, &source, &destination, effects)
             }
+            Response::Readers(found) => self.gaps.groups_read(&found, partitions, effects),
+            Response::OwnEnd(key, end, found) => {
+                gaps::own_end_read(partitions, (key, end), found, cx, effects)
+            }
+            Response::Bulk(response) => self.bulks.responded(response, partitions, cx, effects),
             Response::ProducerExpiration(found) => {
                 cx.producer_expiration = Some(found.unwrap_or(PRODUCER_EXPIRATION));
                 self.read_states();
             }
+            Response::TurnEnded(outcomes) => self.turns.ended(outcomes, partitions, cx, effects),
+            Response::Tidied(outcome) => self.turns.tidied(outcome, cx, effects),
             Response::Partitions(responses) => {
                 for (tag, response) in responses {
                     self.handle_for_partition(tag, response);
@@ -510,6 +565,7 @@ impl Mirror {
         match timer {
             Timer::Tick => {
                 effects.wake_in(TICK, timer);
+                self.advance_turns();
                 self.tick(now);
             }
             Timer::Report => {
@@ -558,6 +614,7 @@ impl Mirror {
                 retention::read_starts(partitions, cx, effects);
             }
             Timer::RestingEnds => status::read_resting_ends(partitions, cx, effects),
+            Timer::Turn => self.advance_turns(),
             Timer::RateLimit(Side::Source) => self.fetchers.end_rate_limit(),
             Timer::RateLimit(Side::Destination) => self.appenders.end_rate_limit(),
         }
@@ -575,6 +632,7 @@ impl Mirror {
         let keys: &[_] = &busy.map(|one| one.key()).collect::<Vec<_>>();
         partitions.each(keys, |partition| {
             partition.free_stalled_queue(now);
+            gaps::tick(partition, now, effects);
             let unconfirmed_since = partition.source().unconfirmed_since();
             partition.on(Event::SourceLeader { unconfirmed_since }, cx, effects);
             // The process may not have been allowed to fill them before.
@@ -582,6 +640,7 @@ impl Mirror {
                 effects.step(partition.key(), Step::Append);
             }
         });
+        self.bulks.tick(partitions, keys, cx, effects);
         // Memory may have been freed without a response, or a partition given up.
         self.fetchers.wake_all();
         // The lease may have returned.

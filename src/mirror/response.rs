@@ -1,5 +1,6 @@
 //! The responses that a mirror waits for, as values. Must not handle them.
 
+use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
@@ -8,6 +9,7 @@ use super::keys::{FetcherKey, LaneKey, MarkerLane, PartitionKey, Tag};
 use super::offsets::NoEnds;
 use crate::coordinator::{Unavailable, WriteResponse};
 use crate::domain::append::{self, EndRead, FillResponse, ProducerEntry};
+use crate::domain::fill::FillStage;
 use crate::domain::partition::{SourceEnds, Undecided};
 use crate::domain::shard::PartitionWrite;
 use crate::domain::state_topic::values::PartitionValue;
@@ -18,6 +20,8 @@ use crate::kafka::connect::ConnectError;
 use crate::kafka::connection::Connection;
 use crate::kafka::fetcher::{FetchError, FetchOutcome, Fetcher};
 use crate::kafka::offsets::PartitionError;
+use crate::kafka::readers::Readers;
+use crate::takeover::TakeoverError;
 use crate::verify::PartitionReport;
 use crate::verify::alignment::Alignment;
 use crate::wire::error_code::ErrorCode;
@@ -44,7 +48,15 @@ pub(crate) enum Response {
     EpochEnds(Vec<(Tag, (LeaderEpoch, i64))>),
     /// The ends of the source's logs, and the high watermarks of the destination's.
     RestingEnds(Vec<(Tag, SourceEnds)>, Vec<(Tag, i64)>),
+    Readers(Result<Readers, String>),
+    /// The end of a stopped log with a gap, and the end of our own batches in it.
+    OwnEnd(PartitionKey, i64, Result<i64, String>),
+    Bulk(BulkResponse),
     ProducerExpiration(Option<Duration>),
+    /// Empty if the task of the turn panicked.
+    TurnEnded(BTreeMap<TopicPartition, TurnOutcome>),
+    /// `None` if the task panicked.
+    Tidied(Option<Result<(), TakeoverError>>),
     Partitions(Vec<(Tag, PartitionResponse)>),
 }
 
@@ -76,6 +88,60 @@ pub(crate) enum PartitionResponse {
     Trimmed(Result<i64, Option<PartitionError>>),
     OpenTransaction(OpenTransaction),
     Undecided(Option<Undecided>),
+}
+
+/// The end of a turn as a broker, for one partition.
+#[derive(Debug)]
+pub(crate) struct TurnOutcome {
+    pub(crate) result: Result<(), TakeoverError>,
+    /// For each chunk, the sum of all batches up to its end. The followers may lack the last chunks.
+    pub(crate) served: Vec<Served>,
+    /// Why the source could not be read to its end.
+    pub(crate) source_error: Option<String>,
+}
+
+impl TurnOutcome {
+    pub(crate) fn of(result: Result<(), TakeoverError>) -> Self {
+        Self {
+            result,
+            served: Vec::new(),
+            source_error: None,
+        }
+    }
+}
+
+/// The batches of a turn below `end_offset`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Served {
+    pub(crate) end_offset: i64,
+    /// The source's epoch of the last batch.
+    pub(crate) epoch: LeaderEpoch,
+    pub(crate) records: u64,
+    pub(crate) bytes: u64,
+    pub(crate) batches: u64,
+}
+
+impl Served {
+    /// No batch yet.
+    pub(crate) fn at(end_offset: i64, epoch: LeaderEpoch) -> Self {
+        Self {
+            end_offset,
+            epoch,
+            records: 0,
+            bytes: 0,
+            batches: 0,
+        }
+    }
+}
+
+/// A response for bulk fills. An error is the message of a request that failed.
+pub(crate) enum BulkResponse {
+    /// The obstacle of each partition.
+    Checked(Vec<(Tag, Result<Option<String>, String>)>),
+    /// Whether the brokers of these partitions show the configs of the stage.
+    Observed(FillStage, Vec<Tag>, Result<bool, String>),
+    /// The replica at this broker has no filler below this offset.
+    Scanned(Tag, BrokerId, Result<i64, String>),
 }
 
 /// One partition of a Fetch request.

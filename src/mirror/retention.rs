@@ -16,8 +16,8 @@ use super::offsets::{read_log, read_offsets};
 use super::ownership::Permit;
 use super::partition::{Partition, Partitions};
 use super::response::{PartitionResponse, Response};
+use crate::domain::fill::{FillStage, Method};
 use crate::domain::partition::{Beginning, Cause, Event, Prefix, Trim};
-use crate::domain::state_topic::state::PartitionState;
 use crate::domain::types::{BrokerId, TopicPartition};
 use crate::kafka::cluster::{Cluster, Lane};
 use crate::kafka::offsets::{OffsetKind, PartitionError, delete_records};
@@ -50,10 +50,16 @@ pub(crate) fn begin(partition: &mut Partition, cx: &Context, effects: &mut Effec
     let is_added = topic.is_some_and(|topic| topic.has_added(name.partition));
     let is_new = partition.recorded().is_new() && !is_added;
     let limit = cx.parts.config.fill.prefix_limit;
-    match partition
-        .state()
-        .beginning(cursor, partition.logs(), is_new)
-    {
+    // A jump costs the same for any prefix.
+    let jumps = cx.parts.config.fill.method == Method::Takeover;
+    let is_gap = partition.fill_stage() == FillStage::Prefix;
+    let beginning = match is_gap {
+        true => partition.state().beginning_in_gap(cursor, partition.logs()),
+        false => partition
+            .state()
+            .beginning(cursor, partition.logs(), is_new),
+    };
+    match beginning {
         // A prefix may be gone although the response to its removal was lost.
         Beginning::Record => partition.on(Event::Prefix(None), cx, effects),
         Beginning::Gap { end_offset } => {
@@ -64,10 +70,11 @@ pub(crate) fn begin(partition: &mut Partition, cx: &Context, effects: &mut Effec
         Beginning::Prefix {
             offsets,
             end_offset: start,
-        } if offsets > limit => {
+        } if !is_gap && !jumps && offsets > limit => {
             let reason = format!(
                 "the source's log starts at offset {start}: truemirror would have to fill {offsets} offsets in front of it, more than \
-                 mirror.fill.prefix_limit allows ({limit}); raise this limit, then run truemirror recover, or exclude the topic",
+                 mirror.fill.prefix_limit allows ({limit}); raise this limit or set mirror.fill.method = \"takeover\", then run \
+                 truemirror recover, or exclude the topic",
             );
             return partition.fail("prefix", reason, Cause::Permanent, cx, effects);
         }
@@ -80,6 +87,9 @@ pub(crate) fn begin(partition: &mut Partition, cx: &Context, effects: &mut Effec
                     mirror = %cx.name, topic = %name.topic, partition = name.partition, offset = cursor, start = end_offset,
                     "filling the offsets in front of the source's log"
                 );
+            }
+            if is_gap && !is_new {
+                partition.widen_gap(cursor, end_offset, cx, effects);
             }
             let prefix = Prefix {
                 first_offset: cursor,
@@ -108,8 +118,12 @@ pub(crate) fn trim(
         };
         let recorded = partition.recorded().value().state;
         if let Some(broker) = partition.destination().broker().filter(|_| is_due)
-            && let Some(start) = partition.state().wanted_start(partition.logs(), recorded)
+            && let Some(start) = partition
+                .state()
+                .wanted_start(partition.logs(), recorded)
+                .or_else(|| partition.start_after_gap())
             && cx.ownership.holds(partition.name())
+            && !partition.turn().is_led()
         {
             partition.on(Event::Trim(Trim::InFlight), cx, effects);
             partition.logs_mut().expect_start(start);
@@ -295,7 +309,7 @@ pub(crate) fn find_missed_deletions(
         let gauge = cx.parts.metrics.uncertain.with_label_values(&labels);
         gauge.set(i64::from(recorded.value().doubts.uncertain_from.is_some()));
         if recorded.data_loss().uncertain_from.is_none()
-            && partition.shown_state() == PartitionState::Mirroring
+            && partition.follows_source()
             // Another owner may have kept up.
             && cx.ownership.holds(name)
         {

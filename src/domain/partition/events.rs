@@ -64,6 +64,8 @@ pub(crate) enum Event<T> {
     Trim(Trim<T>),
     /// The destination's log starts at this offset now.
     Trimmed(i64),
+    /// The partition no longer waits for a turn as a broker, and real brokers lead it. Its log may have grown.
+    TurnEnded,
 
     /// The partition awaits no response of the destination.
     Drained,
@@ -97,6 +99,8 @@ pub(crate) struct Now<'a, T> {
     pub(crate) is_failure_outdated: bool,
     /// False while the mirror begins or ends.
     pub(crate) may_start: bool,
+    /// The log may have fillers that consumers can see, or may soon get them.
+    pub(crate) fills_in_bulk: bool,
 }
 
 /// The work that follows an event, in order.

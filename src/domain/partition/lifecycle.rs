@@ -8,6 +8,7 @@ use super::stop::{Goal, Stop, StopInputs, Task, TimePoint};
 use super::waits::Trim;
 use crate::domain::failback::recreate::{OnDivergence, divergence};
 use crate::domain::failover::source_liveness;
+use crate::domain::fill::FillStage;
 use crate::domain::shard::PartitionWrite;
 use crate::domain::state_topic::state::{DesiredState, PartitionState};
 use crate::domain::state_topic::values::Divergence;
@@ -149,6 +150,7 @@ impl<T: TimePoint> Lifecycle<T> {
                 return next.map(write).into_iter().collect();
             }
             (Event::HeldBack(found), State::Copying { held_back, .. }) => *held_back = found,
+            (Event::TurnEnded, _) => return self.end_turn(now),
             (Event::Trim(trim), state) => state.set_trim(trim),
             (Event::Trimmed(start), state) => {
                 state.set_trim(Trim::Idle);
@@ -284,6 +286,25 @@ impl<T: TimePoint> Lifecycle<T> {
             State::Aligning {
                 prefix: Some(_), ..
             } => vec![Effect::Append],
+            // No record may follow the empty records of a gap before a trim has removed them.
+            State::Aligning { .. } if recorded.fill_stage == FillStage::Prefix => Vec::new(),
+            State::Copying { .. } if recorded.fill_stage == FillStage::Prefix => {
+                self.state = State::aligning();
+                vec![Effect::Restart]
+            }
+            State::Aligning { .. }
+                if now.fills_in_bulk && recorded.state == PartitionState::LogTruncation =>
+            {
+                self.state = self.state.copying();
+                vec![Effect::Fetch, Effect::Append]
+            }
+            // The owner forgets its comparison with this write, so it starts again.
+            State::Aligning { .. }
+                if now.fills_in_bulk && recorded.state == PartitionState::Failed =>
+            {
+                self.state = State::Resting;
+                vec![Effect::EndWork, write(PartitionState::LogTruncation)]
+            }
             State::Aligning { .. } if recorded.state != PartitionState::Mirroring => {
                 vec![write(PartitionState::Mirroring)]
             }
@@ -312,6 +333,18 @@ impl<T: TimePoint> Lifecycle<T> {
             Effect::Report(Report::NextProducerId { generation }),
             write,
         ]
+    }
+
+    /// Only a comparison tells what the log has after a turn.
+    fn end_turn(&mut self, now: &Now<'_, T>) -> Effects<T> {
+        // The response to the last request of a stop is dropped with the machine.
+        if let Some(stop) = self.state.stop_mut() {
+            stop.source_was_silent(now.time);
+        }
+        match self.state.works() {
+            true => vec![self.renew(Effect::Restart)],
+            false => vec![self.renew(Effect::EndWork), Effect::Advance],
+        }
     }
 
     fn drain(&mut self, after: After) -> Effects<T> {
@@ -502,6 +535,9 @@ impl<T: TimePoint> Lifecycle<T> {
                 Shortfall::Other(format!("the partition was FAILED: {}", failure.reason))
             }
             (None, PartitionState::LogTruncation) => Shortfall::NeverMirroring,
+            (None, _) if now.recorded.value().fill_stage == FillStage::Prefix => {
+                Shortfall::Other("the partition was filling a gap".to_owned())
+            }
             (None, _) => Shortfall::Other(format!("the partition was {before}")),
         };
         // STOPPING has replaced the record of an earlier owner's failure, which may have been a difference.
@@ -516,9 +552,13 @@ impl<T: TimePoint> Lifecycle<T> {
         };
         let is_countable =
             before != PartitionState::Failed || knows_failure || self.differs_from.is_some();
-        let is_aligned = now.machine.is_positioned() && now.is_held();
-        // Only a request during the stop shows that the source is gone.
-        self.state = self.state.stopping(before, is_aligned, true, now.time);
+        let has_fillers = now.recorded.value().fill_stage.needs_cleaner();
+        let is_aligned = now.machine.is_positioned() && now.is_held() && !has_fillers;
+        // Only a request during the stop shows that the source is gone. A log with visible fillers takes no further record.
+        let may_catch_up = now.recorded.value().fill_stage == FillStage::None;
+        self.state = self
+            .state
+            .stopping(before, is_aligned, may_catch_up, now.time);
         let mut effects = match self.state.copies() {
             true if now.machine.is_idle() => vec![Effect::CatchUp, self.renew(Effect::Restart)],
             true => vec![Effect::CatchUp, Effect::Copy, Effect::Append],
@@ -643,6 +683,7 @@ mod tests {
             destination_topic_id: topic.destination_topic_id,
             is_failure_outdated: false,
             may_start: true,
+            fills_in_bulk: false,
         };
         let mut lifecycle = Lifecycle::new(0.5);
         lifecycle.set_state(state);
@@ -749,6 +790,20 @@ mod tests {
                 vec![Effect::RetryAt(Duration::from_secs(9))],
             ),
             (copying(), Mirroring, Event::RetryDue, Mirroring, vec![]),
+            (
+                copying(),
+                Mirroring,
+                Event::TurnEnded,
+                Mirroring,
+                vec![Restart],
+            ),
+            (
+                pausing(),
+                Pausing,
+                Event::TurnEnded,
+                Pausing,
+                vec![Effect::EndWork, Advance],
+            ),
             (
                 copying(),
                 Mirroring,

@@ -8,9 +8,10 @@
 //! ```
 //!
 //! A state is written before its effect: copying begins when the state topic has MIRRORING, and ends when it has PAUSING or STOPPING.
-//! FAILED is the exception: the partition stands still first.
+//! FAILED is the exception: the partition stands still first. A bulk fill (`bulk.rs`) copies while the state topic has LOG_TRUNCATION.
 
 mod beginning;
+mod bulk;
 mod events;
 mod failure;
 mod late;
@@ -20,12 +21,15 @@ mod progress;
 mod reading;
 mod recorded;
 pub mod retry;
+mod scans;
 mod state;
 mod stop;
+mod turn_failures;
 mod undecided;
 mod waits;
 
 pub use beginning::{Beginning, Prefix};
+pub(crate) use bulk::{Bulk, BulkInputs, BulkTask, Gate, Work};
 pub(crate) use events::{Effect, Event, FailureReport, Now, Report, Shortfall};
 pub use failure::{Cause, Failure, Recovery};
 pub(crate) use late::{LEASE_GRACE, LateRequests, LogAtStop};
@@ -36,6 +40,7 @@ pub use reading::Reading;
 pub(crate) use recorded::{Desired, Recorded, write_state};
 pub use state::{After, Inputs, Next, State};
 pub use stop::{CatchUp, Goal, Stop, StopInputs, Task, TimePoint, TimePoint as Moment};
+pub(crate) use turn_failures::{TurnFailures, TurnResult};
 pub use undecided::{Hidden, Transactions, Undecided};
 pub use waits::{HeldBack, Incomparable, Trim};
 

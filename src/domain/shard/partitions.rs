@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use super::{Draft, Refusal};
 use crate::domain::failback::history::History;
+use crate::domain::fill::FillStage;
 use crate::domain::state_topic::state::PartitionState;
 use crate::domain::state_topic::values::{
     DataLoss, Divergence, LastMirrorEpochsValue, MirrorPartition, PartitionValue, StateKey,
@@ -34,19 +35,41 @@ pub struct PartitionWrite {
     pub doubts: Option<DataLoss>,
     /// The round of the partition.
     pub history: Option<History>,
+    /// The stage of a fill.
+    pub fill_stage: Option<FillStage>,
 }
 
 impl PartitionWrite {
-    /// Merges this write with an earlier one that was not sent. Keeps the doubts of the earlier write, because a new state does not cancel
-    /// them. If this write has only doubts, keeps all of the earlier write.
+    /// Merges this write with an earlier one that was not sent. Keeps the doubts and the fill stage of the earlier write, because a new state
+    /// does not cancel them. If this write has only doubts or a stage, keeps all of the earlier write.
     pub fn in_place_of(self, earlier: Self) -> Self {
         let doubts = self.doubts.or(earlier.doubts);
-        let only_doubts = Self {
+        let fill_stage = self.fill_stage.or(earlier.fill_stage);
+        // A stage comes with the round, and with the offset from which the fillers can be.
+        let (history, adopted_below) = match (self.fill_stage, earlier.fill_stage) {
+            (Some(_), _) => (self.history, self.adopted_below),
+            (None, Some(_)) => (None, earlier.adopted_below),
+            (None, None) => (None, None),
+        };
+        let only_additions = Self {
             doubts: self.doubts,
+            fill_stage: self.fill_stage,
+            history,
+            adopted_below: self.fill_stage.and(self.adopted_below),
             ..Self::default()
         };
-        let rest = if self == only_doubts { earlier } else { self };
-        Self { doubts, ..rest }
+        let rest = if self == only_additions {
+            earlier
+        } else {
+            self
+        };
+        Self {
+            doubts,
+            fill_stage,
+            history: rest.history.or(history),
+            adopted_below: rest.adopted_below.or(adopted_below),
+            ..rest
+        }
     }
 }
 
@@ -55,7 +78,7 @@ impl PartitionValue {
     ///
     /// Without explicit values, the previous state and the number of failures follow KIP-1279: FAILED adds 1 (a partition that waits for an
     /// operator keeps waiting); PAUSED, STOPPED and a new start reset the number. `adopted_below` is cleared if the topic was an ordinary topic,
-    /// or may be another topic now.
+    /// or may be another topic now. The fill stage outlasts every state, and a log that awaits the cleaner is neither MIRRORING nor STOPPED.
     ///
     /// # Errors
     /// [`Refusal::StateEpoch`], [`Refusal::Transition`].
@@ -69,7 +92,10 @@ impl PartitionValue {
             });
         }
         let state = write.state.unwrap_or(self.state);
-        if !self.state.may_become(state) {
+        let fill_stage = write.fill_stage.unwrap_or(self.fill_stage);
+        let shows_fillers = fill_stage.needs_cleaner()
+            && matches!(state, PartitionState::Mirroring | PartitionState::Stopped);
+        if shows_fillers || !self.state.may_become(state) {
             return Err(Refusal::Transition {
                 from: self.state,
                 to: state,
@@ -112,6 +138,7 @@ impl PartitionValue {
                 .producer_generation
                 .unwrap_or(self.producer_generation),
             doubts: write.doubts.unwrap_or(doubts),
+            fill_stage,
             state_epoch: self.state_epoch,
         })
     }
@@ -161,4 +188,74 @@ pub fn last_mirror(epoch: LeaderEpoch, offset: i64) -> Option<LastMirrorEpochsVa
         last_mirror_epoch: epoch,
         last_mirror_offset: offset,
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::domain::types::TopicId;
+
+    fn write(state: Option<PartitionState>, fill_stage: Option<FillStage>) -> PartitionWrite {
+        PartitionWrite {
+            state,
+            fill_stage,
+            ..PartitionWrite::default()
+        }
+    }
+
+    #[test]
+    fn a_log_that_awaits_the_cleaner_is_neither_mirroring_nor_stopped() {
+        use FillStage::{Cleaning, Closing, Filling, Prefix};
+        use PartitionState::{Failed, LogTruncation, Mirroring, Stopped, Stopping};
+        let none = FillStage::None;
+        // The state and the stage before, those of the write, and the stage after it unless it is refused.
+        for (state, fill_stage, to, written, wanted) in [
+            (LogTruncation, Filling, Some(Mirroring), None, None),
+            (Stopping, Cleaning, Some(Stopped), None, None),
+            (Mirroring, none, None, Some(Filling), None),
+            (
+                LogTruncation,
+                Cleaning,
+                Some(Mirroring),
+                Some(none),
+                Some(none),
+            ),
+            (LogTruncation, Closing, Some(Failed), None, Some(Closing)),
+            (Failed, Closing, Some(LogTruncation), None, Some(Closing)),
+            (Mirroring, none, None, Some(Prefix), Some(Prefix)),
+        ] {
+            let before = PartitionValue {
+                state,
+                fill_stage,
+                ..PartitionValue::default()
+            };
+            let after = before.after(&write(to, written));
+            let found = after.ok().map(|value| value.fill_stage);
+            assert_eq!(found, wanted, "{before:?} {to:?} {written:?}");
+        }
+    }
+
+    #[test]
+    fn a_stage_and_a_state_do_not_replace_each_other() {
+        let history = |id| Some(History::unknown((TopicId([id; 16]), TopicId([9; 16]))));
+        let stage = PartitionWrite {
+            adopted_below: Some(5),
+            history: history(1),
+            ..write(None, Some(FillStage::Filling))
+        };
+        let state = PartitionWrite {
+            history: history(2),
+            ..write(Some(PartitionState::Stopping), None)
+        };
+        let both = PartitionWrite {
+            adopted_below: Some(5),
+            fill_stage: Some(FillStage::Filling),
+            ..state.clone()
+        };
+        assert_eq!(stage.clone().in_place_of(state.clone()), both);
+        assert_eq!(state.in_place_of(stage.clone()), both);
+        assert_eq!(PartitionWrite::default().in_place_of(stage.clone()), stage);
+        let later = write(None, Some(FillStage::Closing)).in_place_of(stage);
+        assert_eq!(later.fill_stage, Some(FillStage::Closing));
+    }
 }

@@ -5,11 +5,14 @@ use std::sync::Arc;
 
 use tokio::time::Instant;
 
+use crate::domain::fill::CONTROL_STEP;
 use crate::domain::partition::Cause;
 use crate::mirror::context::Context;
 use crate::mirror::effects::Effects;
+use crate::mirror::gaps;
 use crate::mirror::memory::Memory;
 use crate::mirror::partition::{Partition, Queued};
+use crate::mirror::turns;
 use crate::wire::empties::Empties;
 
 /// Begins to fill the next hole of a partition, if this process may decide. True for the partition's first hole.
@@ -19,12 +22,19 @@ pub(crate) fn fill(partition: &mut Partition, cx: &Context, effects: &mut Effect
     let Some(hole) = partition.queue().next_hole().filter(|_| may_fill) else {
         return false;
     };
+    if turns::takes(partition, cx, effects) || gaps::takes(partition, cx, effects) {
+        return false;
+    }
     // On its new lane, the machine must read the leader's log again.
     let is_first = partition.destination_mut().add_hole();
     // No comparison would find a filler in place of a record that the source has removed.
     let is_gap = Some(hole.first_offset) < partition.logs().source_start;
+    // The way for the rest of the hole is chosen again.
+    let end_offset = hole
+        .end_offset
+        .min(hole.first_offset.saturating_add(CONTROL_STEP));
     partition.drive(effects, |machine| {
-        machine.fill(hole.end_offset, is_first || is_gap)
+        machine.fill(end_offset, is_first || is_gap)
     });
     if partition.machine().is_filling() {
         partition.queue_mut().begin_hole(Instant::now());
@@ -45,7 +55,15 @@ pub(super) fn queue_prefix(
     else {
         return;
     };
-    let (config, now_ms) = (partition.machine().config(), (cx.parts.wall_clock_ms)());
+    if turns::takes(partition, cx, effects) || gaps::takes(partition, cx, effects) {
+        return;
+    }
+    // A bulk fill ends with an old record, which rolls a segment only if the segment begins with an older one.
+    let timestamp = match partition.bulk().is_wanted() {
+        true => 0,
+        false => (cx.parts.wall_clock_ms)(),
+    };
+    let config = partition.machine().config();
     let (depth, batch_bytes, queue) = (
         config.max_in_flight,
         config.max_batch_bytes,
@@ -56,7 +74,7 @@ pub(super) fn queue_prefix(
             queue.reading().offset,
             prefix.end_offset,
             batch_bytes,
-            now_ms,
+            timestamp,
         ) {
             Ok(batch) => queue.push(Queued::new(batch, Arc::new(memory.hold(broker, 0)))),
             Err(error) => {

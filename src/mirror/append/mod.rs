@@ -23,12 +23,13 @@ pub(super) use self::leaders::{follow_leaders, give_up_responses, resumed};
 pub(super) use self::markers::Markers;
 use self::produce::REQUEST_BYTES;
 pub(super) use self::reads::{Reads, log_end_read, read_producer_expiration};
+use super::bulk;
 use super::context::Context;
 use super::effects::{Effects, Step};
 use super::keys::LaneKey;
 use super::memory::Memory;
 use super::partition::{Partition, Partitions};
-use super::rate_limit::RateLimit;
+use super::rate_limit::{RateLimit, SharedPace};
 use super::response::Produced;
 use crate::config::Acks;
 use crate::domain::append::{AppendMachine, Response};
@@ -76,6 +77,10 @@ impl Appenders {
     pub(super) fn end_rate_limit(&mut self) {
         self.rate_limit.timer_fired();
         self.due.extend(self.lanes.keys());
+    }
+
+    pub(super) fn pace(&self) -> SharedPace {
+        self.rate_limit.pace()
     }
 
     pub(super) fn rate_limit_reason(&self) -> Option<String> {
@@ -154,6 +159,10 @@ impl Appenders {
                     break;
                 }
                 self.rate_limit.count(bytes);
+                // Other work comes first. The response wakes the lane again.
+                if draft.has_encoded {
+                    break;
+                }
             }
         }
     }
@@ -186,7 +195,10 @@ impl Appenders {
             };
             match outcome.response {
                 // Its batches go one by one next. The batch at fault is refused again, and counted.
-                Response::Refused(_) if sent.is_joined => {}
+                Response::Refused(_) if sent.is_joined => {
+                    let message = outcome.message.as_deref().or_else(|| outcome.code.name());
+                    bulk::refused(partition, message.unwrap_or("unknown error"), cx);
+                }
                 Response::Transient(_) | Response::Refused(_) => {
                     cx.count(
                         &metrics.append_errors,

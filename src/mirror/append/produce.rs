@@ -15,9 +15,10 @@ use crate::domain::error_chain::chain;
 use crate::domain::types::TopicId;
 use crate::kafka::append::classify;
 use crate::kafka::connection::{Connection, RequestError};
+use crate::mirror::bulk::{Front, bulk_next};
 use crate::mirror::context::Context;
 use crate::mirror::effects::Effects;
-use crate::mirror::keys::PartitionKey;
+use crate::mirror::keys::{LaneKey, PartitionKey};
 use crate::mirror::memory::Memory;
 use crate::mirror::partition::{Entry, Partition, Partitions};
 use crate::mirror::response::{BatchOutcome, Produced, Response, SentBatch};
@@ -31,6 +32,9 @@ use crate::wire::schema::RecordSlices;
 /// The maximum size of the records in one Produce request. A larger batch goes alone.
 pub(super) const REQUEST_BYTES: usize = 4 * 1024 * 1024;
 
+/// A request of the lane for fills takes no further batch above this many offsets. With its last batch it has at most twice as many.
+const FILL_OFFSETS: i64 = 200_000;
+
 /// The next work of a lane.
 #[derive(Debug, Default)]
 pub(super) struct Draft {
@@ -40,6 +44,8 @@ pub(super) struct Draft {
     pub(super) replicated: Request,
     /// Partitions whose next entry is a hole.
     pub(super) holes: Vec<PartitionKey>,
+    /// A batch of a bulk fill was encoded for it.
+    pub(super) has_encoded: bool,
 }
 
 /// Takes the next batch of every listed partition that may send a batch.
@@ -55,6 +61,8 @@ pub(super) fn draft(
     let backlog_bytes = request_bytes.min(lane.back_off().request_bytes(cx));
     let (mut draft, mut again) = (Draft::default(), Vec::new());
     let right = cx.ownership.append_right();
+    // A broker checks every record, so the time of a fill follows its offsets, not its bytes.
+    let (is_for_fills, mut offsets) = (lane.key() == LaneKey::for_fills(broker), 0_i64);
     loop {
         let is_backlog = lane.listed().is_empty();
         let limit = if is_backlog {
@@ -64,7 +72,7 @@ pub(super) fn draft(
         };
         let drafted = draft.normal.bytes.saturating_add(draft.replicated.bytes);
         // The last quarter of a request is too small for a joined batch.
-        let has_room = drafted < limit - limit / 4;
+        let has_room = drafted < limit - limit / 4 && (!is_for_fills || offsets <= FILL_OFFSETS);
         let Some(key) = has_room.then(|| lane.pop()).flatten() else {
             break;
         };
@@ -82,6 +90,15 @@ pub(super) fn draft(
         if partition.destination().lane_losses() != lane.losses() {
             partition.drive(effects, AppendMachine::leader_moved);
             continue;
+        }
+        match bulk_next(partition, memory, broker, !draft.has_encoded, cx, effects) {
+            Front::Plain => {}
+            Front::Encoded => draft.has_encoded = true,
+            Front::Later => {
+                again.push(key);
+                continue;
+            }
+            Front::Held => continue,
         }
         if partition.queue().next_hole().is_some() && partition.machine().in_flight() == 0 {
             draft.holes.push(key);
@@ -110,6 +127,7 @@ pub(super) fn draft(
                     &mut draft.normal
                 };
                 request.add(partition, send, is_backlog);
+                offsets = offsets.saturating_add(span.end_offset.saturating_sub(span.first_offset));
                 partition.queue_mut().send();
                 again.extend(admitted(partition).map(|_| key));
             }

@@ -83,15 +83,20 @@ pub(super) fn take(
     } else if let Some((end, epoch)) = hole {
         partition.push_hole(end, epoch);
     }
+    partition.queue_mut().sample_from(offset);
     partition.fail_if_blocked(cx, effects);
     effects.step(partition.key(), Step::Append);
     partition.queue().reading().offset > offset
 }
 
-/// False if the partition was rewound or blocked since a request for `offset`, or if its machine reads the destination's log again.
+/// False if the partition was rewound or blocked since a request for `offset`, if its machine reads the destination's log again, or if
+/// it has begun to fill a gap as a prefix.
 fn reads_at(partition: &Partition, offset: i64) -> bool {
     let reading = partition.queue().reading();
-    partition.machine().is_positioned() && reading.offset == offset && reading.blocked().is_none()
+    partition.machine().is_positioned()
+        && reading.offset == offset
+        && reading.blocked().is_none()
+        && partition.state().prefix().is_none()
 }
 
 fn refused(

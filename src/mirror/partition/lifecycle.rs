@@ -35,6 +35,7 @@ impl Partition {
             destination_topic_id: self.destination_topic_id,
             is_failure_outdated: self.is_failure_outdated(cx),
             may_start: cx.producer_expiration.is_some() && !cx.is_ending,
+            fills_in_bulk: self.bulk.is_wanted(),
         };
         for effect in self.lifecycle.on(event, &now) {
             self.carry_out(effect, cx, effects);
@@ -81,7 +82,10 @@ impl Partition {
             self.own.found_end(cursor);
         }
         let is_first = self.machine.resume_cause() == ResumeCause::Started;
-        let continues_copy = is_first && self.logs.destination_start < Some(cursor);
+        // The age of the records behind a turn is no sign of an outage.
+        let follows_turn = self.turn.take_just_ended();
+        let continues_copy =
+            is_first && !follows_turn && self.logs.destination_start < Some(cursor);
         self.metrics
             .offsets_filled
             .inc_by(self.queue.position(cursor, continues_copy));
@@ -169,9 +173,13 @@ impl Partition {
                 ));
                 self.destination
                     .follow(cx.parts.destination.leader(&self.name));
-                self.drive(effects, AppendMachine::start);
+                // The end of the turn starts the machine.
+                if !self.turn.is_led() {
+                    self.drive(effects, AppendMachine::start);
+                }
             }
             Effect::StandStill => {
+                self.turn.withdraw();
                 self.machine.end_fill();
                 self.drop_queue();
             }
@@ -224,15 +232,19 @@ impl Partition {
             is_producer_known: self.machine.is_producer_known((cx.parts.wall_clock_ms)()),
             member_lost_at: cx.members.lost_at(),
         };
-        if !self.late.can_land(&log) {
-            return self.drive(effects, AppendMachine::check_end);
-        }
+        // Only an append rolls the last segment with fillers.
+        let has_fillers = self.recorded.value().fill_stage.needs_cleaner();
+        let cause = match (has_fillers, self.late.can_land(&log)) {
+            (true, _) => "the cleaner must remove the fillers of a bulk fill",
+            (false, true) => "an earlier request can still arrive",
+            (false, false) => return self.drive(effects, AppendMachine::check_end),
+        };
         let (topic, partition) = (&self.name.topic, self.name.partition);
-        info!(mirror = %cx.name, %topic, partition, offset = log.end, "an earlier request can still arrive, so the stop writes a control record");
+        info!(mirror = %cx.name, %topic, partition, offset = log.end, "{cause}, so the stop writes a control record");
         self.drive(effects, AppendMachine::fence);
     }
 
-    fn write(&mut self, mut write: PartitionWrite, cx: &Context, effects: &mut Effects) {
+    pub(super) fn write(&mut self, mut write: PartitionWrite, cx: &Context, effects: &mut Effects) {
         self.add_history(&mut write, cx);
         self.recorded.queue(write);
         effects.step(self.key(), Step::WriteState);
@@ -250,7 +262,7 @@ impl Partition {
         }
     }
 
-    fn report(&mut self, report: Report<Instant>, cx: &Context, effects: &mut Effects) {
+    pub(super) fn report(&mut self, report: Report<Instant>, cx: &Context, effects: &mut Effects) {
         if let Report::Stopped { end, .. } = report {
             self.warn_of_missing(end, cx);
             effects.step(self.key(), Step::Trim);

@@ -1,8 +1,11 @@
 //! The partitions that this process mirrors. A [`Partition`] joins the pieces of one partition, and each piece owns its state. Must not
 //! send a request.
 
+mod bulk;
 mod data_loss;
 mod destination_leader;
+mod fill;
+mod gap;
 mod history;
 mod lifecycle;
 mod queue;
@@ -10,6 +13,7 @@ mod samples;
 mod shortfall;
 mod source_leader;
 mod table;
+mod turn;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,12 +21,15 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use self::destination_leader::DestinationLeader;
+use self::gap::Gap;
+pub(crate) use self::gap::{OwnEnd, Reader};
 pub(crate) use self::queue::{Entry, Queue, Queued};
 pub(crate) use self::samples::Samples;
 use self::shortfall::LeftBehind;
 pub(crate) use self::shortfall::UNKNOWN;
 use self::source_leader::SourceLeader;
 pub(crate) use self::table::Partitions;
+pub(crate) use self::turn::{Job, RecordsJob, Turn};
 use super::context::Context;
 use super::effects::Effects;
 use super::keys::{LaneKey, PartitionKey, Tag};
@@ -31,8 +38,9 @@ use crate::domain::append::{
     AppendConfig, AppendMachine, Effect, PRODUCER_EXPIRATION, Send, Span, producer_id,
 };
 use crate::domain::failback::history::OwnRound;
+use crate::domain::fill::FillStage;
 use crate::domain::partition::{
-    LateRequests, Lifecycle, Logs, Motion, Progress, Recorded, State, Trim, Undecided,
+    Bulk, Gate, LateRequests, Lifecycle, Logs, Motion, Progress, Recorded, State, Trim, Undecided,
 };
 use crate::domain::state_topic::state::PartitionState;
 use crate::domain::state_topic::values::MirrorPartition;
@@ -69,7 +77,10 @@ pub(crate) struct Partition {
     up_to_date: UpToDate<Instant>,
     progress: Progress<Instant>,
     left_behind: Option<LeftBehind>,
+    gap: Gap,
+    bulk: Bulk<Instant>,
     samples: Samples,
+    turn: Turn,
     metrics: PartitionMetrics,
 }
 
@@ -115,7 +126,10 @@ impl Partition {
             up_to_date: UpToDate::new(Instant::now()),
             progress: Progress::new(Instant::now()),
             left_behind: None,
+            gap: Gap::default(),
+            bulk: Bulk::new(),
             samples: Samples::default(),
+            turn: Turn::default(),
             metrics,
         }
     }
@@ -199,6 +213,12 @@ impl Partition {
     }
 
     pub(crate) fn lane(&self, cx: &Context) -> Option<LaneKey> {
+        let stage = self.recorded.value().fill_stage;
+        if self.state().prefix().is_some()
+            || matches!(stage, FillStage::Filling | FillStage::Closing)
+        {
+            return self.destination.broker().map(LaneKey::for_fills);
+        }
         self.destination
             .lane(cx.parts.config.append.acks, self.name.partition)
     }
@@ -227,12 +247,24 @@ impl Partition {
         self.source_ends_at
     }
 
+    pub(crate) fn gap(&self) -> &Gap {
+        &self.gap
+    }
+
+    pub(crate) fn gap_mut(&mut self) -> &mut Gap {
+        &mut self.gap
+    }
+
     pub(crate) fn samples(&self) -> &Samples {
         &self.samples
     }
 
     pub(crate) fn samples_mut(&mut self) -> &mut Samples {
         &mut self.samples
+    }
+
+    pub(crate) fn turn(&self) -> &Turn {
+        &self.turn
     }
 
     pub(crate) fn metrics(&self) -> &PartitionMetrics {
@@ -275,11 +307,13 @@ impl Partition {
         self.machine = AppendMachine::new(config);
         self.tag.generation = self.tag.generation.saturating_add(1);
         self.permits = Permits::default();
+        self.turn.withdraw();
         self.round = self.round.saturating_add(1);
         self.destination.take_refusal();
         self.logs.removed_below = None;
         self.source.set_delayed(false);
         self.queue = Queue::new(self.queue.cursor_epoch());
+        self.bulk.end();
     }
 
     /// Drops the queue to free its memory. The batches are fetched again from the machine's cursor, or from the end of the hole that it
@@ -298,19 +332,25 @@ impl Partition {
     /// A partition that cannot append for some time drops its queue. A hole stays if this process may not fill it now.
     pub(crate) fn free_stalled_queue(&mut self, now: Instant) {
         let cursor = self.machine.cursor();
-        let comes_first =
-            cursor.is_none() || self.machine.in_flight() > 0 || self.queue.next_hole().is_some();
+        let is_held_back = match self.bulk.gate() {
+            Gate::Shut => true,
+            // A hole goes out together with the batches behind it.
+            Gate::Bulk { .. } => false,
+            Gate::Open | Gate::Closing { .. } => self.queue.next_hole().is_some(),
+        };
+        let comes_first = cursor.is_none() || self.machine.in_flight() > 0 || is_held_back;
         let is_stalled = comes_first || self.source.unconfirmed_since().is_some();
         self.queue.check_stall(is_stalled, comes_first, cursor, now);
     }
 
     // ---- facts
 
-    /// True if the partition awaits no response of the destination.
+    /// True if the partition awaits no response of the destination, and no end of a turn.
     pub(crate) fn is_drained(&self) -> bool {
         self.machine.in_flight() == 0
             && !self.machine.is_filling()
             && self.state().trim() != Trim::InFlight
+            && !self.turn.is_led()
     }
 
     /// True if the copy is complete and waits for nothing, so that a tick has no work. Most partitions of a cluster are idle.
@@ -338,6 +378,12 @@ impl Partition {
     /// True if the destination has all records of the source up to the machine's cursor, and must keep them.
     pub(crate) fn is_copied(&self) -> bool {
         self.shown_state() == PartitionState::Mirroring && self.machine.is_positioned()
+    }
+
+    /// True if the partition copies the source's records, so that it has a lag.
+    pub(crate) fn follows_source(&self) -> bool {
+        self.shown_state() == PartitionState::Mirroring
+            || self.bulk.is_running() && self.state().copies()
     }
 
     /// True if fetched batches may be appended. A new leader of the source must first confirm the copied records.
@@ -401,6 +447,11 @@ impl Partition {
     /// The state that operators see.
     pub(crate) fn shown_state(&self) -> PartitionState {
         match self.state().state(self.recorded.value().state) {
+            PartitionState::Mirroring | PartitionState::EpochFencing
+                if self.recorded.value().fill_stage == FillStage::Prefix =>
+            {
+                PartitionState::LogTruncation
+            }
             PartitionState::Stopped if self.is_only_denied() => PartitionState::Stopping,
             state => state,
         }
@@ -427,7 +478,7 @@ impl Partition {
 
     /// A source that was silent for longer than `long_poll` may have newer records.
     pub(crate) fn update_lag(&mut self, now: Instant, long_poll: Duration) {
-        if self.shown_state() == PartitionState::Mirroring
+        if self.follows_source()
             && let (Some(source), Some(copied)) =
                 (self.logs.source_ends, self.logs.destination_high_watermark)
         {

@@ -7,6 +7,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use crate::domain::append::Span;
+use crate::domain::fill::{Kind, Sample, Stretch};
 use crate::domain::partition::{Hidden, Reading};
 use crate::domain::types::LeaderEpoch;
 use crate::mirror::memory::Held;
@@ -24,6 +25,8 @@ pub(crate) struct Queued {
     pub(crate) span: Span,
     pub(crate) batch: RawBatch,
     pub(crate) held: Arc<Held>,
+    /// The number of its offsets that a bulk fill has taken with fillers.
+    pub(crate) fillers: u64,
 }
 
 impl Queued {
@@ -36,7 +39,12 @@ impl Queued {
             size_bytes: header.size_bytes,
             batches: 1,
         };
-        Self { span, batch, held }
+        Self {
+            span,
+            batch,
+            held,
+            fillers: 0,
+        }
     }
 }
 
@@ -61,7 +69,7 @@ pub(crate) enum Entry {
 }
 
 impl Entry {
-    fn first_offset(&self) -> i64 {
+    pub(crate) fn first_offset(&self) -> i64 {
         match self {
             Self::Batch(queued) => queued.span.first_offset,
             Self::Hole(hole) => hole.first_offset,
@@ -129,6 +137,8 @@ pub(crate) struct Queue {
     left_out: Vec<Hidden>,
     /// The next batch continues an older copy, so its timestamp tells how far the copy is behind.
     continues_copy: bool,
+    /// The records and holes of the last response that had any. It outlives the entries.
+    sample: Sample,
 }
 
 impl Queue {
@@ -144,6 +154,7 @@ impl Queue {
             cursor_epoch,
             left_out: Vec::new(),
             continues_copy: false,
+            sample: Sample::default(),
         }
     }
 
@@ -157,6 +168,12 @@ impl Queue {
 
     pub(crate) fn cursor_epoch(&self) -> LeaderEpoch {
         self.cursor_epoch
+    }
+
+    /// True if records from `offset` on may belong to a transaction that is left out.
+    pub(crate) fn leaves_out_from(&self, offset: i64) -> bool {
+        let mut left_out = self.left_out.iter();
+        left_out.any(|one| one.end_offset.is_none_or(|end| end > offset))
     }
 
     pub(crate) fn left_out_mut(&mut self) -> &mut [Hidden] {
@@ -203,6 +220,10 @@ impl Queue {
         self.entries.front()
     }
 
+    pub(crate) fn entries(&self) -> impl Iterator<Item = &Entry> {
+        self.entries.iter()
+    }
+
     /// The batches in front of the next hole.
     pub(crate) fn batches(&self) -> impl Iterator<Item = &RawBatch> {
         self.entries.iter().map_while(|next| match next {
@@ -237,7 +258,41 @@ impl Queue {
         self.flow == Flow::Dropped
     }
 
+    /// The holes from the front of the queue up to `end_offset`, if the log goes on like the last response. An earlier response may have
+    /// brought the hole in front, so this hole is the minimum.
+    pub(super) fn holes_up_to(&self, end_offset: i64) -> Option<Stretch> {
+        let fetched = self.reading.offset;
+        let first = self.front().map_or(fetched, Entry::first_offset);
+        let remaining = end_offset.max(fetched).saturating_sub(first);
+        let sampled = self.sample.stretch(remaining);
+        let hole_end = self.next_hole().map_or(first, |hole| hole.end_offset);
+        let certain = Stretch::between(Kind::Holes, first, hole_end);
+        let stretch = Stretch {
+            missing: sampled.missing.max(certain.missing),
+            holes: sampled.holes.max(certain.holes),
+            ..sampled
+        };
+        (stretch.missing > 0).then_some(stretch)
+    }
+
     // ---- input
+
+    /// A response has added the entries from `first_offset` on. They become the sample.
+    pub(crate) fn sample_from(&mut self, first_offset: i64) {
+        let mut sample = Sample::default();
+        let entries = self.entries.iter().rev();
+        for entry in entries.take_while(|entry| entry.end_offset() > first_offset) {
+            let from = entry.first_offset().max(first_offset);
+            let offsets = entry.end_offset().saturating_sub(from);
+            match entry {
+                Entry::Batch(_) => sample.add_records(offsets),
+                Entry::Hole(_) => sample.add_hole(offsets),
+            }
+        }
+        if sample.offsets > 0 {
+            self.sample = sample;
+        }
+    }
 
     pub(crate) fn push(&mut self, queued: Queued) {
         if self.is_empty() {
@@ -292,6 +347,21 @@ impl Queue {
         self.entries.push_front(Entry::Batch(joined));
     }
 
+    /// Puts a batch with fillers in the place of its offsets. It can end inside of a hole.
+    pub(crate) fn replace_front(&mut self, filled: Queued) {
+        let end_offset = filled.span.end_offset;
+        while self
+            .front()
+            .is_some_and(|next| next.end_offset() <= end_offset)
+        {
+            self.pop();
+        }
+        if let Some(Entry::Hole(hole)) = self.entries.front_mut() {
+            hole.first_offset = hole.first_offset.max(end_offset);
+        }
+        self.join(0, filled);
+    }
+
     /// Moves the first batch to the batches in flight.
     pub(crate) fn send(&mut self) {
         self.flow = Flow::Free;
@@ -322,13 +392,16 @@ impl Queue {
             .front()
             .is_some_and(|sent| sent.span.end_offset <= end_offset)
         {
-            let Some(Queued { span, .. }) = self.in_flight.pop_front() else {
+            let Some(Queued { span, fillers, .. }) = self.in_flight.pop_front() else {
                 break;
             };
             let offsets = span.end_offset.saturating_sub(span.first_offset);
             let offsets = u64::try_from(offsets).unwrap_or(0);
             let bytes = u64::try_from(span.size_bytes).unwrap_or(0);
-            counted.records = counted.records.saturating_add(offsets);
+            counted.records = counted
+                .records
+                .saturating_add(offsets.saturating_sub(fillers));
+            counted.filled = counted.filled.saturating_add(fillers);
             counted.bytes = counted.bytes.saturating_add(bytes);
             let batches = u64::from(span.batches);
             counted.batches = counted.batches.saturating_add(batches);
@@ -394,6 +467,11 @@ impl Queue {
         } else if let Some(cursor) = cursor {
             self.reading = Reading::at(cursor, self.cursor_epoch);
         }
+    }
+
+    /// The appends can go on, so a dropped queue is fetched again.
+    pub(super) fn end_stall(&mut self) {
+        self.flow = Flow::Free;
     }
 
     /// Frees the memory of a queue that stands still for too long. If `comes_first`, something in front of the batches has to be done before

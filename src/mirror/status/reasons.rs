@@ -8,7 +8,8 @@ use tokio::time::Instant;
 
 use crate::domain::append::ResumeCause;
 use crate::domain::failback::history::behind_stop;
-use crate::domain::partition::{Failure, State};
+use crate::domain::fill::progress;
+use crate::domain::partition::{Failure, Gate, State};
 use crate::domain::state_topic::state::PartitionState;
 use crate::domain::status::PartitionStatus;
 use crate::domain::topics::read_only::LIFTING;
@@ -96,6 +97,9 @@ fn waits_for(partition: &Partition, now: Instant, cx: &Context) -> Option<String
         .failure()
         .map(|failure| failure.reason.clone());
     failure
+        .or_else(|| turn(partition, now))
+        .or_else(|| bulk_fill(partition, now, cx))
+        .or_else(|| partition.gap_reason(now))
         .or_else(|| filling(partition, now))
         .or_else(|| match partition.shown_state() {
             PartitionState::Unknown => Some(
@@ -122,6 +126,46 @@ fn waits_for(partition: &Partition, now: Instant, cx: &Context) -> Option<String
                     .or_else(|| open_transaction(partition, cx))
             }
         })
+}
+
+/// The partition waits for its turn as a broker, has this turn, or needs a turn and may not have it.
+fn turn(partition: &Partition, now: Instant) -> Option<String> {
+    let reason = partition.turn().reason(now)?;
+    if partition.turn().is_led() {
+        return Some(reason);
+    }
+    partition.stretch().filter(|_| partition.state().works())?;
+    let parts = [Some(reason), filling(partition, now)];
+    parts
+        .into_iter()
+        .flatten()
+        .reduce(|first, second| format!("{first}; {second}"))
+}
+
+/// The progress of a bulk fill, or the reason why control records do its work.
+fn bulk_fill(partition: &Partition, now: Instant, cx: &Context) -> Option<String> {
+    if partition.state().incomparable().is_some() {
+        return None;
+    }
+    let obstacle = partition.bulk_obstacle(cx);
+    let obstacle =
+        obstacle.map(|text| format!("control records fill the holes, which is slow: {text}"));
+    let progress = partition.bulk().reason(now);
+    if progress.is_none() && obstacle.is_none() {
+        return None;
+    }
+    let is_blocked = partition.stands_still()
+        && partition.bulk().gate() != Gate::Shut
+        && partition.state().copies()
+        && partition.lag_records() > Some(0);
+    let blocker = is_blocked.then(|| blocker(partition, cx));
+    let parts = [
+        progress.or_else(|| filling(partition, now)),
+        blocker,
+        obstacle,
+    ];
+    let parts: Vec<_> = parts.into_iter().flatten().collect();
+    Some(parts.join("; "))
 }
 
 /// A loss of the copy, or the cause of a lag.
@@ -235,23 +279,8 @@ fn filling(partition: &Partition, now: Instant) -> Option<String> {
         }
     };
     let reached = partition.machine().acknowledged_end();
-    let (done, left, last) = (
-        reached.saturating_sub(first),
-        end.saturating_sub(reached),
-        end.saturating_sub(1),
-    );
     (end.saturating_sub(first) >= WIDE).then(|| {
-        let forecast =
-            forecast(now.saturating_duration_since(since), done, left).unwrap_or_default();
-        format!("filling {offsets}, {first} to {last}: {left} left{forecast}")
+        let spent = now.saturating_duration_since(since);
+        progress(&format!("filling {offsets}"), first, reached, end, spent)
     })
-}
-
-/// How long the rest will take at the speed so far.
-fn forecast(spent: Duration, done: i64, left: i64) -> Option<String> {
-    let done = u32::try_from(done).ok().filter(|done| *done > 0)?;
-    let left = f64::from(u32::try_from(left).unwrap_or(u32::MAX));
-    let seconds = (spent.as_secs_f64() / f64::from(done) * left).ceil();
-    let time = Duration::try_from_secs_f64(seconds).unwrap_or_default();
-    Some(format!(", about {}", humantime::format_duration(time)))
 }

@@ -9,6 +9,7 @@ mod ownership;
 mod queue;
 mod retention;
 mod stop;
+mod turns;
 
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
@@ -148,6 +149,7 @@ pub(super) fn parts(
         states,
         group,
         unfenced_wait: DRAIN,
+        takeover: None,
         stop: CancellationToken::new(),
     };
     (parts, (topics, holds))
@@ -336,6 +338,7 @@ impl Harness {
             source_ends_at: None,
             source_epoch: LeaderEpoch(1),
             source_log_start_offset: 0,
+            source_log_end_offset: end,
             destination_log_start_offset: 0,
             unread: false,
             left_out: Vec::new(),

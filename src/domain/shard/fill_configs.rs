@@ -1,0 +1,96 @@
+//! Adds the configs of a bulk fill to the values that `stop` restores, and removes them. Must not choose the configs.
+
+use std::sync::Arc;
+
+use super::Draft;
+use crate::domain::topics::cleaning;
+use crate::domain::topics::desired::{Values, Wanted};
+use crate::domain::types::TopicId;
+
+impl Draft<'_> {
+    /// Records the `own` values of a topic before a fill changes them, and returns all values to restore. `None` if the configs of this
+    /// destination topic are not truemirror's to change.
+    pub(crate) fn record_fill_configs(
+        &mut self,
+        mirror: &Arc<str>,
+        topic: &Arc<str>,
+        destination_topic_id: TopicId,
+        own: &Values,
+    ) -> Option<Vec<Wanted>> {
+        let known = self.topic(mirror, topic).filter(|known| {
+            known.destination_topic_id == destination_topic_id
+                && known.recreating.is_none()
+                && !known.was_with_clients()
+        })?;
+        let mut restored = known.restored_configs.clone();
+        cleaning::record(&mut restored, |key| own.get(key).cloned());
+        self.update_topic(mirror, topic, |new| {
+            new.restored_configs.clone_from(&restored);
+        });
+        Some(restored)
+    }
+
+    pub(crate) fn forget_fill_configs(&mut self, mirror: &Arc<str>, topic: &Arc<str>) {
+        self.update_topic(mirror, topic, |new| {
+            cleaning::forget(&mut new.restored_configs);
+        });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::domain::shard::Shard;
+    use crate::domain::state_topic::values::TopicValue;
+
+    #[test]
+    fn only_the_end_of_the_fill_or_a_stop_removes_its_configs_from_the_record() {
+        let (mirror, topic): (Arc<str>, Arc<str>) = ("m".into(), "t".into());
+        let held = TopicValue {
+            restored_configs: vec![("retention.ms".into(), None)],
+            ..TopicValue::default()
+        };
+        let (id, own) = (
+            TopicId::default(),
+            Values::from([("segment.ms".into(), "7".into())]),
+        );
+        let shard = Shard::default();
+        let mut draft = Draft::new(&shard);
+        let restored = |draft: &Draft<'_>| {
+            let record = draft.topic(&mirror, &topic).unwrap();
+            record.restored_configs.clone()
+        };
+        draft.remember_topic(&mirror, &topic, held.clone());
+        let another = TopicId([1; 16]);
+        assert_eq!(
+            draft.record_fill_configs(&mirror, &topic, another, &own),
+            None
+        );
+        let all = draft
+            .record_fill_configs(&mirror, &topic, id, &own)
+            .unwrap();
+        assert!(all.contains(&("segment.ms".into(), Some("7".into()))));
+
+        // A hold and a round of configs can have read the record before the fill began.
+        draft.remember_topic(&mirror, &topic, held.clone());
+        assert_eq!(restored(&draft), all);
+        assert!(draft.renew_restored(&mirror, &topic, held.restored_configs.clone()));
+        assert_eq!(restored(&draft), all);
+
+        draft.forget_fill_configs(&mirror, &topic);
+        assert_eq!(restored(&draft), held.restored_configs);
+
+        assert!(
+            draft
+                .record_fill_configs(&mirror, &topic, id, &own)
+                .is_some()
+        );
+        let given_back = TopicValue {
+            last_round_made: true,
+            ..TopicValue::default()
+        };
+        draft.remember_topic(&mirror, &topic, given_back);
+        assert!(restored(&draft).is_empty());
+        assert_eq!(draft.record_fill_configs(&mirror, &topic, id, &own), None);
+    }
+}
