@@ -105,8 +105,8 @@ pub(crate) fn takes(partition: &mut Partition, cx: &Context, effects: &mut Effec
     {
         return false;
     }
-    // The stage may be on its way.
-    if !partition.recorded().is_settled() {
+    // The stage may be on its way. And empty records must not take the place of records that an election loses.
+    if !partition.recorded().is_settled() || !partition.is_replicated() {
         return true;
     }
     let gap = partition.gap();

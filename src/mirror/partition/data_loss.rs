@@ -45,7 +45,9 @@ impl Partition {
         cx: &Context,
         effects: &mut Effects,
     ) {
+        // A copy that has lost its tail lacks offsets in front of the recorded gap too.
         let known = self.recorded.data_loss().gap;
+        let known = known.filter(|(first, _)| *first <= cursor);
         let from = known.map_or(cursor, |(_, end)| end.max(cursor));
         if from < start {
             self.note_gap(from, start, cx, effects);
