@@ -222,7 +222,10 @@ impl Connection {
         } else {
             LAST_FOR_CONSUMERS
         };
-        let expected_bytes = usize::try_from(request.max_bytes).unwrap_or(0);
+        // `max_bytes` counts only the records, and a backlog uses all of it. If the fields around them did not fit, the whole frame
+        // would be copied for its last bytes. No more than the announced length is reserved.
+        let record_bytes = usize::try_from(request.max_bytes).unwrap_or(0);
+        let expected_bytes = record_bytes.saturating_mul(2);
         self.enqueue_in(Turn::Usual, request, highest, timeout, expected_bytes)
     }
 
