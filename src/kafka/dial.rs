@@ -18,6 +18,9 @@ use crate::security::{CertificateCallback, TlsClient};
 /// Without a buffer, rustls makes a system call for every 4 KiB.
 const TLS_READ_BYTES: usize = 64 * 1024;
 
+/// The most bytes that rustls encrypts for one write to the socket. Its default is 64 KiB. It frees them when they are written.
+const TLS_WRITE_BYTES: usize = 256 * 1024;
+
 /// How connections are secured: with TLS or not, with a login or not. Cheap to clone. Clones share the certificate files and the
 /// pauses after refused logins.
 #[derive(Clone, Debug, Default)]
@@ -173,7 +176,9 @@ impl Connect for TlsOver {
             let after = self.tcp.connect_timeout;
             let secured = timeout(after, self.tls.connect(&address.host, stream)).await;
             match secured {
-                Ok(Ok(stream)) => {
+                Ok(Ok(mut stream)) => {
+                    let (_, session) = stream.get_mut();
+                    session.set_buffer_limit(Some(TLS_WRITE_BYTES));
                     let stream: BoxStream = Box::new(stream);
                     Ok(stream)
                 }
