@@ -68,6 +68,7 @@
 //! | The rights that a configuration needs | `cli/check/grants/needed.rs`; `kafka/tools.rs` writes the commands of Kafka's tools |
 //! | A new SASL login | `kafka/login`; its messages go into `wire/sasl`, its keys into `config/security.rs` |
 //! | The tokens of Amazon MSK and Google | `kafka/login/cloud`; only `environment.rs` has the clouds' addresses, and a build for unit tests has none |
+//! | The sizes of reads and writes with TLS | `kafka/read_ahead.rs`, `kafka/dial.rs` |
 //! | A key of `client.properties` | `config/client_properties.rs`; `security/store.rs` opens JKS and PKCS12 |
 //! | The writer of each offset, and the end of an earlier mirror | `domain/failback/history.rs`; `coordinator/earlier.rs` reads both state topics |
 //! | Whose turn it is in a pair of mirrors | `domain/failback/turns.rs`; `coordinator/turns.rs` claims and starts |

@@ -5,18 +5,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
-use tokio::io::BufReader;
 use tokio::time::timeout;
 use tokio_util::task::TaskTracker;
 
 use super::connect::{Address, BoxStream, ByteStream, Connect, ConnectError, TcpConnector};
 use super::connection::{Connection, ConnectionOptions, LostReason, RequestError};
 use super::login::{Login, log_in};
+use super::read_ahead::ReadAhead;
 use crate::config::{CloudProvider, Oauth, Sasl, Security, TokenOrigin};
 use crate::security::{CertificateCallback, TlsClient};
-
-/// Without a buffer, rustls makes a system call for every 4 KiB.
-const TLS_READ_BYTES: usize = 64 * 1024;
 
 /// The most bytes that rustls encrypts for one write to the socket. Its default is 64 KiB. It frees them when they are written.
 const TLS_WRITE_BYTES: usize = 256 * 1024;
@@ -172,7 +169,7 @@ impl Connect for TlsOver {
         address: &'a Address,
     ) -> BoxFuture<'a, Result<BoxStream, ConnectError>> {
         Box::pin(async move {
-            let stream = BufReader::with_capacity(TLS_READ_BYTES, self.tcp.connect(address).await?);
+            let stream = ReadAhead::new(self.tcp.connect(address).await?);
             let after = self.tcp.connect_timeout;
             let secured = timeout(after, self.tls.connect(&address.host, stream)).await;
             match secured {

@@ -30,6 +30,7 @@ pub mod peer;
 pub(crate) mod permissions;
 mod pool;
 pub mod quotas;
+mod read_ahead;
 pub mod read_error;
 pub mod reader;
 pub(crate) mod readers;
