@@ -3,10 +3,13 @@
 
 use std::collections::VecDeque;
 use std::convert::Infallible;
+use std::future::poll_fn;
+use std::io::{self, IoSlice};
+use std::pin::Pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use bytes::{Bytes, BytesMut};
+use bytes::{Buf, Bytes, BytesMut};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::sync::{Notify, mpsc};
 use tokio::time::{Instant, sleep_until};
@@ -23,6 +26,10 @@ const MAX_THROTTLE: Duration = Duration::from_secs(3600);
 
 /// The most bytes of frames that are joined into one write.
 const JOINED_WRITE_BYTES: usize = 256 * 1024;
+
+/// The most segments of one write. A batch has two. tokio's `write_all_buf` takes 64, which makes small writes of a request with the
+/// small batches of many partitions.
+const WRITE_SEGMENTS: usize = 512;
 
 /// The free space in the buffer when a read begins.
 const READ_BYTES: usize = 16 * 1024;
@@ -220,15 +227,32 @@ async fn write_frames(
             let Ok(next) = queue.try_recv() else { break };
             frames.append(next);
         }
-        let written = match write.write_all_buf(&mut frames).await {
-            Ok(()) => write.flush().await,
-            Err(error) => Err(error),
-        };
-        if let Err(error) = written {
+        if let Err(error) = write_all(&mut write, frames).await {
             return LostReason::Io(error);
         }
     }
     LostReason::Closed
+}
+
+async fn write_all(
+    write: &mut (impl AsyncWrite + Unpin),
+    mut frames: SegmentedFrame,
+) -> io::Result<()> {
+    while !frames.is_empty() {
+        let written = poll_fn(|cx| {
+            let mut slices = [IoSlice::new(&[]); WRITE_SEGMENTS];
+            let count = frames.chunks_vectored(&mut slices);
+            Pin::new(&mut *write).poll_write_vectored(cx, slices.get(..count).unwrap_or_default())
+        })
+        .await;
+        match written {
+            Ok(0) => return Err(io::ErrorKind::WriteZero.into()),
+            Ok(bytes) => frames.advance(bytes),
+            Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+            Err(error) => return Err(error),
+        }
+    }
+    write.flush().await
 }
 
 async fn watch_deadlines(shared: &Shared) -> LostReason {
@@ -322,4 +346,45 @@ async fn fill(
         }
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::io::duplex;
+
+    use super::*;
+    use crate::wire::api::produce::{PartitionProduceData, ProduceRequest, TopicProduceData};
+    use crate::wire::frame::RequestFrame;
+    use crate::wire::schema::RecordSlices;
+
+    #[tokio::test]
+    async fn a_frame_with_more_segments_than_a_write_arrives_whole() {
+        let partition = |index: i32| PartitionProduceData {
+            index,
+            records: RecordSlices(vec![Bytes::from(index.to_be_bytes().repeat(100))]),
+        };
+        let request = ProduceRequest {
+            topic_data: vec![TopicProduceData {
+                name: "t".into(),
+                partition_data: (0..600).map(partition).collect(),
+                ..Default::default()
+            }],
+            ..Default::default()
+        };
+        let frame = RequestFrame::encode(&request, 9, "me").unwrap();
+        let frame = frame.number(1).unwrap();
+        let whole = frame.clone().copy_to_bytes(frame.len());
+        // The small pipe takes only a part of each write.
+        for room in [1000, whole.len()] {
+            let (mut near, mut far) = duplex(room);
+            let mut received = vec![0; whole.len()];
+            let (written, read) = tokio::join!(
+                write_all(&mut near, frame.clone()),
+                far.read_exact(&mut received)
+            );
+            written.unwrap();
+            read.unwrap();
+            assert_eq!(received, whole);
+        }
+    }
 }
