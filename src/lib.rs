@@ -51,6 +51,7 @@
 //! |---|---|
 //! | Offsets without records are left out, filled in bulk or filled with control records | `domain/fill.rs`; `mirror/partition/fill.rs` finds the stretch ahead |
 //! | The time and disk space that `init`, `check` and `plan` announce | `cli/survey/cost.rs`; `stretches.rs` and `samples.rs` beside it read the clusters |
+//! | A backlog backs off, or does not | `domain/throughput/other_producers.rs` decides; `mirror/append/other_producers.rs` sends the requests |
 //! | An open transaction is held back | `mirror/fetch/transactions.rs` |
 //! | A stop finds the source dead | `mirror/stop/source_liveness.rs` |
 //! | A stop writes a control record, or none | `domain/partition/late.rs`; `mirror/ownership.rs` holds back the appends of a former owner |

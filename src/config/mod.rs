@@ -332,7 +332,7 @@ pub struct Append {
     pub acks: Acks,
     /// Produce requests in flight per partition, 1 to 5: a broker remembers five batches per producer.
     pub max_in_flight: usize,
-    /// Appends a backlog more slowly while the destination answers late.
+    /// Appends a backlog more slowly while the destination answers late and may have other producers.
     pub back_off: bool,
     /// Maximum bytes that this process appends in a second. Default: no limit.
     pub max_bytes_per_second: Option<usize>,

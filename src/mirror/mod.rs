@@ -429,7 +429,7 @@ impl Mirror {
                 .appenders
                 .connected(lane, connection, partitions, cx, effects),
             Response::Pinged(lane, took) => self.appenders.pinged(lane, took),
-            Response::OtherEnds(lane, sum) => self.appenders.other_ends_read(lane, sum, cx),
+            Response::Others(response) => self.appenders.looked(response, cx),
             Response::LogEnds(ends) => {
                 for (tag, end) in ends {
                     let partition = self.partitions.get_mut(tag.key);

@@ -26,6 +26,20 @@ use crate::verify::PartitionReport;
 use crate::verify::alignment::Alignment;
 use crate::wire::error_code::ErrorCode;
 
+/// The end of a look for other producers at the destination.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum OthersResponse {
+    /// Whether the principal may describe all topics; `None` without a response.
+    SeesAllTopics(Option<bool>),
+    /// The sum of the ends of a leader's partitions that no mirror writes.
+    Ends {
+        leader: BrokerId,
+        sum: i64,
+        /// The sum covers all of these partitions.
+        is_complete: bool,
+    },
+}
+
 /// The end of a request.
 pub(crate) enum Response {
     Fetched(Box<FetchEnd>),
@@ -33,8 +47,7 @@ pub(crate) enum Response {
     Connected(LaneKey, Result<Connection, ConnectError>),
     /// The round trip of a ping; `None` if the broker did not respond.
     Pinged(LaneKey, Option<Duration>),
-    /// The sum of the ends of the broker's partitions that no mirror writes.
-    OtherEnds(LaneKey, i64),
+    Others(OthersResponse),
     LogEnds(Vec<(Tag, Option<EndRead>)>),
     Watermarks(BrokerId, Vec<(Tag, i64)>),
     Filled(MarkerLane, Vec<(Tag, FillResponse)>),

@@ -3,9 +3,12 @@
 //!
 //! A probe is a request that costs the broker nothing. Its response is late only if the broker's threads or cores are busy, and then the
 //! answers to all other clients are late too. After late probes the lane sends small requests with pauses between them.
-//! While other producers write to the broker, the lane begins slowly and tolerates fewer late probes.
+//! While other producers write to the broker, the lane begins slowly and tolerates fewer late probes. Without other producers, our own
+//! load makes the probes late, and the lane does not back off.
 
 use std::time::Duration;
+
+use super::other_producers::{Looks, Producers};
 
 /// The size of a request at full speed. Brokers collect the memory of larger requests at a higher cost.
 const REQUEST_BYTES: usize = 1 << 20;
@@ -30,11 +33,6 @@ const RELIEF: u32 = LATE / 50;
 /// The same beside other producers: 0.25 %. A pause for garbage collection makes a single probe late, but delays several of their records.
 const SHARED_RELIEF: u32 = LATE / 400;
 
-/// The intervals of the looks for other producers: after the first look, while the lane knows none, and after it has found some.
-const SECOND_CHECK_AFTER: Duration = Duration::from_millis(20);
-const CHECK_EVERY: Duration = Duration::from_millis(250);
-const SHARED_CHECK_EVERY: Duration = Duration::from_secs(30);
-
 /// Timers would make a shorter pause last longer than the request before it.
 const SHORTEST_PAUSE: Duration = Duration::from_millis(1);
 
@@ -51,10 +49,9 @@ pub struct BackOff {
     free_at: Duration,
     /// The sum of the pauses that were too short for a timer.
     owed: Duration,
-    is_shared: bool,
-    /// The sum of the high watermarks of other partitions at the last look.
-    others_end: Option<i64>,
-    check_at: Duration,
+    producers: Producers,
+    /// Only for the deprecated methods.
+    looks: Looks,
 }
 
 impl BackOff {
@@ -65,7 +62,7 @@ impl BackOff {
 
     /// True if the last look found that other producers write to the broker.
     pub fn is_shared(&self) -> bool {
-        self.is_shared
+        self.producers == Producers::Present
     }
 
     /// Notes the time of the first request on a new connection, which may take another way.
@@ -77,38 +74,37 @@ impl BackOff {
     pub fn probed(&mut self, took: Duration) {
         let round_trip = self.round_trip.map_or(took, |known| known.min(took));
         self.round_trip = Some(round_trip);
-        self.strain = if took > round_trip.saturating_mul(2).saturating_add(TOLERANCE) {
-            (self.strain + LATE).min(MOST_STRAIN)
-        } else if self.is_shared {
-            self.strain.saturating_sub(SHARED_RELIEF)
-        } else {
-            self.strain.saturating_sub(RELIEF)
+        let is_late = took > round_trip.saturating_mul(2).saturating_add(TOLERANCE);
+        self.strain = match self.producers {
+            Producers::Absent => 0,
+            _ if is_late => (self.strain + LATE).min(MOST_STRAIN),
+            Producers::Possible => self.strain.saturating_sub(RELIEF),
+            Producers::Present => self.strain.saturating_sub(SHARED_RELIEF),
         };
     }
 
-    /// True if a look for other producers is due. The look then counts as begun.
-    pub fn begin_look(&mut self, now: Duration) -> bool {
-        let is_due = now >= self.check_at;
-        if is_due {
-            self.check_at = Duration::MAX;
+    /// Notes the producers that can feel the load of the broker.
+    pub(crate) fn beside(&mut self, producers: Producers) {
+        match producers {
+            Producers::Absent => self.strain = 0,
+            // When a probe is late, the producers have already waited. So the lane begins slowly, and punctual probes speed it up.
+            Producers::Present if !self.is_shared() => self.strain = MOST_STRAIN,
+            Producers::Present | Producers::Possible => {}
         }
-        is_due
+        self.producers = producers;
+    }
+
+    /// True if a look for other producers is due. The look then counts as begun.
+    #[deprecated(note = "a mirror looks once for all of its lanes")]
+    pub fn begin_look(&mut self, now: Duration) -> bool {
+        self.looks.begin(now)
     }
 
     /// Notes the result of a look: the sum of the high watermarks of the broker's partitions that are not mirrored.
+    #[deprecated(note = "a mirror looks once for all of its lanes")]
     pub fn looked(&mut self, others_end: i64, now: Duration) {
-        let before = self.others_end.replace(others_end);
-        let is_shared = before.is_some_and(|before| before != others_end);
-        // When a probe is late, the producers have already waited. So the lane begins slowly, and punctual probes speed it up.
-        if is_shared && !self.is_shared {
-            self.strain = MOST_STRAIN;
-        }
-        self.is_shared = is_shared;
-        self.check_at = now.saturating_add(match (before, is_shared) {
-            (None, _) => SECOND_CHECK_AFTER,
-            (_, false) => CHECK_EVERY,
-            (_, true) => SHARED_CHECK_EVERY,
-        });
+        self.looks.ended(others_end, false, now);
+        self.beside(self.looks.found());
     }
 
     /// The bytes of backlog for the next request; 0 if the backlog must wait.
@@ -143,7 +139,7 @@ impl BackOff {
         let pause = (worked.saturating_mul(self.strain) / MOST_STRAIN / 2).min(LONGEST_PAUSE);
         let pause = pause.saturating_add(std::mem::take(&mut self.owed));
         if pause < SHORTEST_PAUSE {
-            if self.is_shared {
+            if self.is_shared() {
                 self.owed = pause;
             }
             return None;
@@ -198,68 +194,65 @@ mod tests {
         assert_eq!(lane.request_bytes(ms(12)), bytes);
     }
 
-    /// A lane whose looks have found these ends of other partitions.
-    fn beside(ends: &[i64]) -> BackOff {
+    fn beside(producers: Producers) -> BackOff {
         let mut lane = after(&[0]);
-        for end in ends {
-            lane.looked(*end, ms(0));
-        }
+        lane.beside(producers);
         lane
     }
 
     #[test]
+    fn a_lane_never_backs_off_without_other_producers() {
+        let mut lane = after(&[0, 9, 9, 9, 9]);
+        lane.beside(Producers::Absent);
+        for _ in 0..4 {
+            assert_eq!(lane.request_bytes(ms(0)), REQUEST_BYTES);
+            assert_eq!(lane.answered(1, ms(8), ms(0)), None);
+            lane.probed(ms(9));
+        }
+        lane.beside(Producers::Present);
+        assert_eq!(lane.request_bytes(ms(0)), SMALL_REQUEST_BYTES);
+    }
+
+    #[test]
     fn rare_late_probes_count_only_while_other_partitions_grow() {
-        for (ends, is_active) in [
-            ([].as_slice(), false),
-            (&[7], false),
-            (&[7, 7], false),
-            (&[7, 9], true),
-            (&[7, 9, 9], false),
+        for (producers, is_active) in [
+            (Producers::Absent, false),
+            (Producers::Possible, false),
+            (Producers::Present, true),
         ] {
-            let mut lane = beside(ends);
+            let mut lane = beside(producers);
             lane.strain = 0;
             for probe in 1..=1_000 {
                 lane.probed(ms(if probe % 200 == 0 { 10 } else { 0 }));
             }
-            assert_eq!(lane.is_active(), is_active, "{ends:?}");
+            assert_eq!(lane.is_active(), is_active, "{producers:?}");
         }
     }
 
     #[test]
     fn a_lane_begins_slowly_beside_other_producers_until_probes_are_punctual() {
-        assert!(!beside(&[7, 7]).is_active());
-        let mut lane = beside(&[7, 9]);
+        assert!(!beside(Producers::Possible).is_active());
+        let mut lane = beside(Producers::Present);
         assert_eq!(lane.request_bytes(ms(0)), SMALL_REQUEST_BYTES);
         for _ in 0..1_200 {
             lane.probed(ms(0));
         }
-        lane.looked(11, ms(0));
+        lane.beside(Producers::Present);
         assert_eq!(lane.request_bytes(ms(0)), REQUEST_BYTES);
     }
 
     #[test]
     fn short_pauses_add_up_beside_other_producers() {
-        for (ends, second_pause) in [([7, 7], None), ([7, 9], Some(ms(1)))] {
-            let mut lane = beside(&ends);
+        for (producers, second_pause) in [
+            (Producers::Possible, None),
+            (Producers::Present, Some(ms(1))),
+        ] {
+            let mut lane = beside(producers);
             for _ in 0..4 {
                 lane.probed(ms(9));
             }
             assert_eq!(lane.answered(1, ms(1), ms(1)), None);
             assert_eq!(lane.answered(1, ms(1), ms(2)), second_pause);
-        }
-    }
-
-    #[test]
-    fn checks_do_not_overlap_and_are_rare_once_a_producer_is_found() {
-        for (ends, every) in [
-            ([7].as_slice(), SECOND_CHECK_AFTER),
-            (&[7, 7], CHECK_EVERY),
-            (&[7, 9], SHARED_CHECK_EVERY),
-        ] {
-            let mut lane = beside(ends);
-            assert!(!lane.begin_look(every - ms(1)));
-            assert!(lane.begin_look(every));
-            assert!(!lane.begin_look(every * 9));
         }
     }
 

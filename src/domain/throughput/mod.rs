@@ -3,4 +3,5 @@
 pub mod back_off;
 pub mod fetch_sizes;
 pub mod lag;
+pub(crate) mod other_producers;
 pub mod rate_limit;

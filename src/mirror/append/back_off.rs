@@ -1,20 +1,18 @@
-//! Watches a destination broker while it takes a backlog: how quickly it responds, and whether other producers write to it. Must not
-//! decide how much the lane may send: `domain::throughput::back_off` does.
+//! Times the responses of a destination broker while it takes a backlog. Must not decide how much the lane may send:
+//! `domain::throughput::back_off` does.
 
 use std::time::Duration;
 
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
-use tracing::info;
 
 use crate::domain::throughput::back_off::BackOff;
+use crate::domain::throughput::other_producers::Producers;
 use crate::kafka::cluster::Lane;
 use crate::kafka::connection::Connection;
-use crate::kafka::offsets::OffsetKind;
 use crate::mirror::context::Context;
 use crate::mirror::effects::{Effects, Timer};
 use crate::mirror::keys::LaneKey;
-use crate::mirror::offsets::read_offsets;
 use crate::mirror::response::{Produced, Response};
 
 /// The pause before a ping. The ping then meets the broker at a random point of its work.
@@ -44,19 +42,24 @@ impl LaneBackOff {
         self.back_off.sent(backlog_bytes);
     }
 
-    pub(super) fn ended(&mut self, produced: &Produced, cx: &Context, effects: &mut Effects) {
+    /// Notes the end of a request with a backlog. `producers` can feel the load of the broker.
+    pub(super) fn ended(
+        &mut self,
+        produced: &Produced,
+        producers: Producers,
+        cx: &Context,
+        effects: &mut Effects,
+    ) {
         let (key, now) = (produced.lane, cx.started_at.elapsed());
+        self.back_off.beside(producers);
         if let Some(pause) = self
             .back_off
             .answered(produced.backlog_bytes, produced.took, now)
         {
             effects.wake_in(pause, Timer::Append(key));
         }
-        if produced.backlog_bytes > 0 && cx.parts.config.append.back_off && !self.is_pinging {
+        if producers != Producers::Absent && !self.is_pinging {
             self.ping(key, cx, effects);
-            if self.back_off.begin_look(now) {
-                self.read_other_ends(key, cx, effects);
-            }
         }
     }
 
@@ -81,39 +84,6 @@ impl LaneBackOff {
         self.is_pinging = false;
         if let Some(took) = took {
             self.back_off.probed(took);
-        }
-    }
-
-    fn read_other_ends(&mut self, key: LaneKey, cx: &Context, effects: &mut Effects) {
-        let Some(others) = cx.topics.others.get(&key.broker) else {
-            return self.other_ends_read(key, 0, cx);
-        };
-        let others = others.iter().map(|name| ((), name.clone())).collect();
-        let (cluster, timeout) = cx.destination();
-        effects.send(async move {
-            let ends = read_offsets(
-                &cluster,
-                key.broker,
-                OffsetKind::HighWatermark,
-                others,
-                timeout,
-            )
-            .await;
-            Response::OtherEnds(
-                key,
-                ends.iter().fold(0, |sum, ((), end)| end.wrapping_add(sum)),
-            )
-        });
-    }
-
-    pub(super) fn other_ends_read(&mut self, key: LaneKey, sum: i64, cx: &Context) {
-        let was_shared = self.back_off.is_shared();
-        self.back_off.looked(sum, cx.started_at.elapsed());
-        if self.back_off.is_shared() && !was_shared {
-            info!(
-                mirror = %cx.name, broker = %key.broker,
-                "other producers write to the destination broker; backlogs slow down while it answers late; mirror.append.back_off = false copies at full speed"
-            );
         }
     }
 }

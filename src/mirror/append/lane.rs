@@ -156,12 +156,11 @@ impl ProduceLane {
         self.back_off.sent(backlog_bytes);
     }
 
-    pub(super) fn ended(&mut self, produced: &Produced, cx: &Context, effects: &mut Effects) {
+    pub(super) fn ended(&mut self, produced: &Produced) {
         self.in_flight = self.in_flight.saturating_sub(1);
         self.replicating = self
             .replicating
             .saturating_sub(usize::from(produced.acks_all));
-        self.back_off.ended(produced, cx, effects);
         self.notice_loss();
     }
 

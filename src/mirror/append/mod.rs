@@ -8,6 +8,7 @@ mod join;
 mod lane;
 mod leaders;
 mod markers;
+mod other_producers;
 mod produce;
 mod reads;
 
@@ -30,9 +31,10 @@ use super::keys::LaneKey;
 use super::memory::Memory;
 use super::partition::{Partition, Partitions};
 use super::rate_limit::{RateLimit, SharedPace};
-use super::response::Produced;
+use super::response::{OthersResponse, Produced};
 use crate::config::Acks;
 use crate::domain::append::{AppendMachine, Response};
+use crate::domain::throughput::other_producers::OtherProducers;
 use crate::kafka::cluster::Side;
 use crate::kafka::connect::ConnectError;
 use crate::kafka::connection::Connection;
@@ -45,6 +47,7 @@ pub(super) struct Appenders {
     due: BTreeSet<LaneKey>,
     rate_limit: RateLimit,
     empties: Empties,
+    others: OtherProducers,
 }
 
 impl Appenders {
@@ -57,6 +60,7 @@ impl Appenders {
                 cx.parts.config.append.max_bytes_per_second,
             ),
             empties: Empties::default(),
+            others: OtherProducers::default(),
         }
     }
 
@@ -176,7 +180,12 @@ impl Appenders {
     ) {
         let metrics = &cx.parts.metrics;
         if let Some(lane) = self.lanes.get_mut(&produced.lane) {
-            lane.ended(&produced, cx, effects);
+            lane.ended(&produced);
+            if produced.backlog_bytes > 0 {
+                let broker = produced.lane.broker;
+                let producers = other_producers::look(&mut self.others, broker, cx, effects);
+                lane.back_off_mut().ended(&produced, producers, cx, effects);
+            }
         }
         self.due.insert(produced.lane);
         match produced.lost {
@@ -249,10 +258,8 @@ impl Appenders {
         }
     }
 
-    pub(super) fn other_ends_read(&mut self, key: LaneKey, sum: i64, cx: &Context) {
-        if let Some(lane) = self.lanes.get_mut(&key) {
-            lane.back_off_mut().other_ends_read(key, sum, cx);
-        }
+    pub(super) fn looked(&mut self, response: OthersResponse, cx: &Context) {
+        other_producers::looked(&mut self.others, response, cx);
     }
 }
 

@@ -3,14 +3,13 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use crate::domain::throughput::other_producers::SAMPLE;
 use crate::domain::topics::desired::may_be_mirrored;
 use crate::domain::types::{BrokerId, TopicPartition};
 use crate::kafka::cluster::Metadata;
 
-/// A longer ListOffsets request would itself delay the broker's clients.
-const SAMPLE: usize = 500;
-
-/// The partitions of all topics that are neither internal nor ours, by leader. A leader of many partitions gets an even sample.
+/// The partitions of all topics that are neither internal nor ours, by leader. A leader of many partitions gets an even sample of
+/// exactly [`SAMPLE`], so a shorter list is complete.
 pub(super) fn sample(
     destination: &Metadata,
     is_ours: impl Fn(&Arc<str>) -> bool,
@@ -29,9 +28,9 @@ pub(super) fn sample(
             }
         }
     }
-    for partitions in led.values_mut() {
-        let step = partitions.len().div_ceil(SAMPLE);
-        *partitions = partitions.drain(..).step_by(step).collect();
+    for partitions in led.values_mut().filter(|all| all.len() > SAMPLE) {
+        let places = (0..SAMPLE).map(|n| n.saturating_mul(partitions.len()) / SAMPLE);
+        *partitions = places.filter_map(|n| partitions.get(n).cloned()).collect();
     }
     led
 }
@@ -81,5 +80,16 @@ mod tests {
             sample(&metadata, |name| **name == *"mirrored"),
             wanted.into()
         );
+    }
+
+    #[test]
+    fn only_a_full_sample_leaves_partitions_out() {
+        for (partitions, sampled) in [(499, 499), (501, SAMPLE), (1_001, SAMPLE)] {
+            let metadata = Metadata {
+                topics: [("wide".into(), topic(Some(1), partitions))].into(),
+                ..Metadata::default()
+            };
+            assert_eq!(sample(&metadata, |_| false)[&BrokerId(1)].len(), sampled);
+        }
     }
 }

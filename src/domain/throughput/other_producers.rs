@@ -1,0 +1,212 @@
+//! Decides whether a backlog has anybody to back off for, from the ends of the destination's partitions that are not mirrored. Must not
+//! read a clock: a time is the duration since any fixed moment.
+//!
+//! A producer at any broker counts for all brokers: it can wait for them as followers, and its leader replicates their appends.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use crate::domain::types::BrokerId;
+
+/// The most partitions of a look. A longer ListOffsets request would itself delay the broker's clients.
+pub(crate) const SAMPLE: usize = 500;
+
+/// The intervals of the looks at a broker: after the first look, while it has no producers, and after a look has found some.
+const SECOND_CHECK_AFTER: Duration = Duration::from_millis(20);
+const CHECK_EVERY: Duration = Duration::from_millis(250);
+const SHARED_CHECK_EVERY: Duration = Duration::from_secs(30);
+
+/// Brokers log each refused check of a right.
+const RIGHT_CHECK_EVERY: Duration = Duration::from_secs(600);
+
+/// The producers that can feel the load of a broker.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum Producers {
+    /// The looks prove that there are none.
+    Absent,
+    /// They write to another broker, or the looks cannot rule them out.
+    #[default]
+    Possible,
+    /// They write to this broker.
+    Present,
+}
+
+/// The looks at the partitions that one broker leads.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Looks {
+    /// The sum of their high watermarks at the last look.
+    end: Option<i64>,
+    found: Producers,
+    check_at: Duration,
+}
+
+impl Looks {
+    /// True if a look is due. The look then counts as begun.
+    pub(crate) fn begin(&mut self, now: Duration) -> bool {
+        begin(&mut self.check_at, now)
+    }
+
+    /// Notes the sum of the high watermarks, and whether it covers all partitions.
+    pub(crate) fn ended(&mut self, end: i64, is_complete: bool, now: Duration) {
+        let (found, pause) = match self.end.replace(end) {
+            None => (Producers::Possible, SECOND_CHECK_AFTER),
+            Some(before) if before != end => (Producers::Present, SHARED_CHECK_EVERY),
+            Some(_) if is_complete => (Producers::Absent, CHECK_EVERY),
+            Some(_) => (Producers::Possible, CHECK_EVERY),
+        };
+        self.found = found;
+        self.check_at = now.saturating_add(pause);
+    }
+
+    pub(crate) fn found(&self) -> Producers {
+        self.found
+    }
+}
+
+fn begin(due_at: &mut Duration, now: Duration) -> bool {
+    let is_due = now >= *due_at;
+    if is_due {
+        *due_at = Duration::MAX;
+    }
+    is_due
+}
+
+/// What a mirror knows about other producers at the destination.
+#[derive(Debug, Default)]
+pub(crate) struct OtherProducers {
+    looks: BTreeMap<BrokerId, Looks>,
+    /// The principal may describe all topics; `None` before the first response.
+    sees_all_topics: Option<bool>,
+    right_check_at: Duration,
+}
+
+impl OtherProducers {
+    pub(crate) fn looks(&mut self, leader: BrokerId) -> &mut Looks {
+        self.looks.entry(leader).or_default()
+    }
+
+    /// True if a check of the right to describe all topics is due. The check then counts as begun.
+    pub(crate) fn begin_right_check(&mut self, now: Duration) -> bool {
+        begin(&mut self.right_check_at, now)
+    }
+
+    /// Notes the result of that check, or `None` without a response. True if the right is newly known to be missing.
+    pub(crate) fn right_checked(&mut self, sees_all_topics: Option<bool>, now: Duration) -> bool {
+        let Some(sees_all_topics) = sees_all_topics else {
+            self.right_check_at = now.saturating_add(CHECK_EVERY);
+            return false;
+        };
+        self.right_check_at = now.saturating_add(RIGHT_CHECK_EVERY);
+        let before = self.sees_all_topics.replace(sees_all_topics);
+        !sees_all_topics && before != Some(false)
+    }
+
+    /// The producers that can feel the load of `broker`. `leaders` lead partitions that are not mirrored.
+    pub(crate) fn at(
+        &self,
+        broker: BrokerId,
+        leaders: impl IntoIterator<Item = BrokerId>,
+    ) -> Producers {
+        let mut producers = match self.sees_all_topics {
+            Some(true) => Producers::Absent,
+            Some(false) | None => Producers::Possible,
+        };
+        for leader in leaders {
+            match self.looks.get(&leader).map(Looks::found) {
+                Some(Producers::Absent) => {}
+                Some(Producers::Present) if leader == broker => return Producers::Present,
+                _ => producers = Producers::Possible,
+            }
+        }
+        producers
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Producers::{Absent, Possible, Present};
+    use super::*;
+
+    const NOW: Duration = Duration::ZERO;
+
+    fn after(ends: &[i64], is_complete: bool) -> Looks {
+        let mut looks = Looks::default();
+        for end in ends {
+            looks.ended(*end, is_complete, NOW);
+        }
+        looks
+    }
+
+    #[test]
+    fn only_equal_ends_of_all_partitions_rule_out_producers() {
+        for (ends, is_complete, found) in [
+            ([].as_slice(), true, Possible),
+            (&[7], true, Possible),
+            (&[7, 7], true, Absent),
+            (&[7, 7], false, Possible),
+            (&[7, 9], true, Present),
+            (&[7, 9], false, Present),
+            (&[7, 9, 9], true, Absent),
+            (&[7, 7, 9], true, Present),
+        ] {
+            assert_eq!(after(ends, is_complete).found(), found, "{ends:?}");
+        }
+    }
+
+    #[test]
+    fn checks_do_not_overlap_and_are_rare_once_a_producer_is_found() {
+        for (ends, every) in [
+            ([7].as_slice(), SECOND_CHECK_AFTER),
+            (&[7, 7], CHECK_EVERY),
+            (&[7, 9], SHARED_CHECK_EVERY),
+        ] {
+            let mut looks = after(ends, true);
+            assert!(!looks.begin(every - Duration::from_millis(1)));
+            assert!(looks.begin(every));
+            assert!(!looks.begin(every * 9));
+        }
+    }
+
+    #[test]
+    fn a_broker_is_free_of_producers_only_if_all_topics_are_seen_and_still() {
+        let (still, growing) = (after(&[7, 7], true), after(&[7, 9], true));
+        // The looks at the brokers 1 and 2.
+        for (sees_all_topics, looks, producers) in [
+            (Some(true), vec![], Absent),
+            (Some(true), vec![still, still], Absent),
+            (Some(true), vec![still, Looks::default()], Possible),
+            (Some(true), vec![still, growing], Possible),
+            (Some(true), vec![growing, still], Present),
+            (Some(false), vec![], Possible),
+            (Some(false), vec![still, still], Possible),
+            (Some(false), vec![growing, growing], Present),
+            (None, vec![still], Possible),
+        ] {
+            let mut others = OtherProducers::default();
+            others.right_checked(sees_all_topics, NOW);
+            let leaders: Vec<_> = (1..).take(looks.len()).map(BrokerId).collect();
+            for (leader, looks) in leaders.iter().zip(&looks) {
+                *others.looks(*leader) = *looks;
+            }
+            assert_eq!(others.at(BrokerId(1), leaders), producers, "{looks:?}");
+        }
+    }
+
+    #[test]
+    fn a_missing_right_is_reported_once_and_checked_rarely() {
+        let (mut others, mut now) = (OtherProducers::default(), NOW);
+        for (result, is_news, pause) in [
+            (None, false, CHECK_EVERY),
+            (Some(false), true, RIGHT_CHECK_EVERY),
+            (Some(false), false, RIGHT_CHECK_EVERY),
+            (Some(true), false, RIGHT_CHECK_EVERY),
+            (Some(false), true, RIGHT_CHECK_EVERY),
+        ] {
+            assert!(others.begin_right_check(now));
+            assert!(!others.begin_right_check(now));
+            assert_eq!(others.right_checked(result, now), is_news);
+            now += pause;
+            assert!(!others.begin_right_check(now - Duration::from_millis(1)));
+        }
+    }
+}

@@ -1,0 +1,96 @@
+//! Looks for other producers at the destination while the mirror appends a backlog. Must not decide whether there are any:
+//! `domain::throughput::other_producers` does.
+
+use std::sync::Arc;
+
+use tracing::info;
+
+use crate::domain::throughput::other_producers::{OtherProducers, Producers, SAMPLE};
+use crate::domain::types::{BrokerId, TopicPartition};
+use crate::kafka::cluster::Lane;
+use crate::kafka::offsets::OffsetKind;
+use crate::kafka::permissions::{DESCRIBE, allowed, lacks};
+use crate::mirror::context::Context;
+use crate::mirror::effects::Effects;
+use crate::mirror::offsets::read_offsets;
+use crate::mirror::response::{OthersResponse, Response};
+
+/// Sends the requests that are due. Returns the producers that can feel the load of `broker`.
+pub(super) fn look(
+    others: &mut OtherProducers,
+    broker: BrokerId,
+    cx: &Context,
+    effects: &mut Effects,
+) -> Producers {
+    if !cx.parts.config.append.back_off {
+        return Producers::Absent;
+    }
+    let now = cx.started_at.elapsed();
+    if others.begin_right_check(now) {
+        check_right(cx, effects);
+    }
+    for (leader, partitions) in &cx.topics.others {
+        if others.looks(*leader).begin(now) {
+            read_ends(*leader, partitions, cx, effects);
+        }
+    }
+    others.at(broker, cx.topics.others.keys().copied())
+}
+
+fn check_right(cx: &Context, effects: &mut Effects) {
+    let (cluster, timeout) = cx.destination();
+    let sees_all_topics = async move {
+        // No topic can have this name, so only a right on all topics covers it.
+        let all_topics: [Arc<str>; 1] = ["*".into()];
+        let connection = cluster.any(Lane::Control).await.ok()?;
+        let rights = allowed(&connection, &all_topics, timeout).await.ok()?;
+        Some(rights.values().any(|bits| !lacks(*bits, DESCRIBE)))
+    };
+    effects.send(
+        async move { Response::Others(OthersResponse::SeesAllTopics(sees_all_topics.await)) },
+    );
+}
+
+fn read_ends(leader: BrokerId, partitions: &[TopicPartition], cx: &Context, effects: &mut Effects) {
+    let wanted: Vec<_> = partitions.iter().map(|name| ((), name.clone())).collect();
+    let (cluster, timeout) = cx.destination();
+    effects.send(async move {
+        let (kind, count) = (OffsetKind::HighWatermark, wanted.len());
+        let ends = read_offsets(&cluster, leader, kind, wanted, timeout).await;
+        Response::Others(OthersResponse::Ends {
+            leader,
+            sum: ends.iter().fold(0, |sum, ((), end)| end.wrapping_add(sum)),
+            // The leader of a full sample can have more partitions.
+            is_complete: ends.len() == count && count < SAMPLE,
+        })
+    });
+}
+
+pub(super) fn looked(others: &mut OtherProducers, response: OthersResponse, cx: &Context) {
+    let now = cx.started_at.elapsed();
+    match response {
+        OthersResponse::SeesAllTopics(result) => {
+            if others.right_checked(result, now) {
+                info!(
+                    mirror = %cx.name,
+                    "the destination may hide topics with other producers; backlogs slow down whenever a broker answers late; grant Describe on all topics (--topic '*'), or set mirror.append.back_off = false"
+                );
+            }
+        }
+        OthersResponse::Ends {
+            leader,
+            sum,
+            is_complete,
+        } => {
+            let looks = others.looks(leader);
+            let before = looks.found();
+            looks.ended(sum, is_complete, now);
+            if looks.found() == Producers::Present && before != Producers::Present {
+                info!(
+                    mirror = %cx.name, broker = %leader,
+                    "other producers write to the destination broker; backlogs slow down while it answers late; mirror.append.back_off = false copies at full speed"
+                );
+            }
+        }
+    }
+}
