@@ -423,6 +423,14 @@ impl TopicReconciler {
             }
             (_, Err(_)) => self.schedule.retry(),
         }
+        if let Ok(destination) = destination {
+            self.others = others::sample(destination, |name| {
+                *name == self.context.state_topic
+                    || (self.topics.get(name).is_some()
+                        && self.context.desired(name) != DesiredState::Stopped)
+                    || self.context.rival(name).is_some()
+            });
+        }
         Ok(())
     }
 
@@ -471,11 +479,6 @@ impl TopicReconciler {
                 topic.missed(context, &mut self.effects);
             }
         }
-        self.others = others::sample(destination, |name| {
-            *name == self.context.state_topic
-                || (self.topics.get(name).is_some()
-                    && context.desired(name) != DesiredState::Stopped)
-        });
         self.known = true;
         self.set_metadata_topics();
     }
