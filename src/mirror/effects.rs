@@ -2,6 +2,7 @@
 
 use std::cmp::Reverse;
 use std::collections::{BinaryHeap, VecDeque};
+use std::future::pending;
 use std::ops::Range;
 use std::time::Duration;
 
@@ -76,10 +77,35 @@ pub(crate) enum Timer {
     RateLimit(Side),
 }
 
+/// The requests in flight, and a future that never ends.
+///
+/// A `FuturesUnordered` wakes its own task when it has polled all of its futures, and tokio then wakes another thread. This would happen
+/// at each request that goes alone, such as those of a small transaction. The extra future is polled only once, which prevents it.
+struct Requests(FuturesUnordered<BoxFuture<'static, Response>>);
+
+impl Default for Requests {
+    fn default() -> Self {
+        Self(FuturesUnordered::from_iter([pending::<Response>().boxed()]))
+    }
+}
+
+impl Requests {
+    fn push(&mut self, request: BoxFuture<'static, Response>) {
+        self.0.push(request);
+    }
+
+    async fn next(&mut self) -> Option<Response> {
+        if self.0.len() <= 1 {
+            return None;
+        }
+        self.0.next().await
+    }
+}
+
 /// Parts add their effects here. The buffers are used again, so a step allocates nothing.
 #[derive(Default)]
 pub(crate) struct Effects {
-    requests: FuturesUnordered<BoxFuture<'static, Response>>,
+    requests: Requests,
     timers: BinaryHeap<Reverse<(Instant, Timer)>>,
     /// A stack. The steps from `stacked` on are new, and still in the order of their arrival.
     steps: Vec<(PartitionKey, Step)>,
@@ -160,12 +186,19 @@ impl Effects {
 
     #[cfg(test)]
     pub(super) fn drop_requests(&mut self) {
-        self.requests.clear();
+        self.requests = Requests::default();
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use std::pin::pin;
+    use std::sync::Arc;
+    use std::sync::atomic::{AtomicUsize, Ordering};
+    use std::task::{Context, Wake, Waker};
+
+    use tokio::sync::oneshot;
+
     use super::*;
 
     #[test]
@@ -181,5 +214,33 @@ mod tests {
             }
         }
         assert_eq!(order, [1, 2, 3, 4]);
+    }
+
+    #[derive(Default)]
+    struct Wakes(AtomicUsize);
+
+    impl Wake for Wakes {
+        fn wake(self: Arc<Self>) {
+            self.0.fetch_add(1, Ordering::Relaxed);
+        }
+    }
+
+    #[test]
+    fn a_request_that_goes_alone_wakes_the_task_only_with_its_response() {
+        let (mut effects, wakes) = (Effects::default(), Arc::<Wakes>::default());
+        let waker = Waker::from(Arc::clone(&wakes));
+        let mut cx = Context::from_waker(&waker);
+        for round in 0..3 {
+            let (respond, response) = oneshot::channel();
+            effects.send(async move { Response::ProducerExpiration(response.await.ok()) });
+            let mut next = pin!(effects.next_response());
+            assert!(next.as_mut().poll(&mut cx).is_pending());
+            let early = wakes.0.swap(0, Ordering::Relaxed);
+            // The first round also polls the future that never ends.
+            assert!(round == 0 || early == 0, "round {round}");
+            respond.send(TICK).unwrap();
+            assert_eq!(wakes.0.swap(0, Ordering::Relaxed), 1);
+            assert!(next.as_mut().poll(&mut cx).is_ready());
+        }
     }
 }
