@@ -38,6 +38,7 @@ mod stop;
 mod tests;
 mod turns;
 
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -161,6 +162,9 @@ impl Mirror {
     async fn run(&mut self) {
         let (stop, mut ended_at, mut topics_at) =
             (self.cx.parts.stop.clone(), None, Instant::now());
+        // Both stay registered from one response to the next.
+        let mut stopped = pin!(stop.cancelled());
+        let mut timer = pin!(sleep_until(topics_at));
         loop {
             self.work();
             if self.cx.is_ending {
@@ -180,9 +184,12 @@ impl Mirror {
                 .effects
                 .next_timer_at()
                 .unwrap_or_else(|| Instant::now() + TICK);
+            if timer.deadline() != wake_at {
+                timer.as_mut().reset(wake_at);
+            }
             tokio::select! {
                 biased;
-                () = stop.cancelled(), if !self.cx.is_ending => self.cx.is_ending = true,
+                () = &mut stopped, if !self.cx.is_ending => self.cx.is_ending = true,
                 Some(response) = self.effects.next_response() => {
                     self.handle(response);
                     // More responses may be there already. One round of sending then serves them all.
@@ -204,7 +211,7 @@ impl Mirror {
                 Ok(()) = self.changes.source_leaders.changed() => self.follow_source_leaders(),
                 Ok(()) = self.changes.membership.changed() => self.assign(),
                 Ok(()) = self.changes.states.changed(), if !self.state_reader.has_timer() => self.state_reader.schedule(&mut self.effects),
-                () = sleep_until(wake_at) => self.fire_timers(),
+                () = &mut timer => self.fire_timers(),
             }
         }
         self.reporter.report_memory(0, &self.cx);
