@@ -98,6 +98,10 @@ impl Markers {
             .filter(|(_, queue)| !queue.waiting.is_empty())
         {
             let may_decide = cx.parts.group.lease().may_decide();
+            // The queue is checked before the next request, not at every response of the mirror.
+            if queue.in_flight && may_decide {
+                continue;
+            }
             queue
                 .waiting
                 .retain(|one| match partitions.current(one.tag) {
