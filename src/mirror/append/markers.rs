@@ -1,10 +1,11 @@
 //! Writes control batches, with one request for all waiting partitions of a destination broker. New batches wait for the next request. Wide
 //! holes have a connection of their own, so that a small hole never waits for them. Must not decide which batches are written.
 
-use std::collections::{BTreeMap, HashMap, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
+use rustc_hash::{FxBuildHasher, FxHashMap};
 use tokio::time::Instant;
 
 use crate::domain::append::FillResponse;
@@ -170,7 +171,7 @@ async fn write(
     let responses = match connection {
         Ok(connection) if !request.markers.is_empty() => {
             match connection.call(&request, timeout).await {
-                Ok(response) => responses(&sent, response),
+                Ok(response) => responses(&sent, &response),
                 Err(error) => vec![without_response(&error); sent.len()],
             }
         }
@@ -215,16 +216,13 @@ fn request(sent: &[Fillers]) -> WriteTxnMarkersRequest {
 
 /// Sorts a response by the partitions that were sent. The broker gives one result for each producer id and partition, however many markers there were. For
 /// a partition that the response leaves out, the outcome is unknown.
-fn responses(sent: &[Fillers], response: WriteTxnMarkersResponse) -> Vec<FillResponse> {
-    let mut codes: HashMap<(ProducerId, Arc<str>, i32), ErrorCode> = HashMap::new();
-    for marker in response.markers {
-        for topic in marker.topics {
-            for partition in topic.partitions {
-                let place = (
-                    marker.producer_id,
-                    Arc::clone(&topic.name),
-                    partition.partition_index,
-                );
+fn responses(sent: &[Fillers], response: &WriteTxnMarkersResponse) -> Vec<FillResponse> {
+    let mut codes: FxHashMap<(ProducerId, &str, i32), ErrorCode> =
+        FxHashMap::with_capacity_and_hasher(sent.len(), FxBuildHasher);
+    for marker in &response.markers {
+        for topic in &marker.topics {
+            for partition in &topic.partitions {
+                let place = (marker.producer_id, &*topic.name, partition.partition_index);
                 // An error counts more than a success for the same partition.
                 let code = codes.entry(place).or_insert(ErrorCode::NONE);
                 if code.is_none() {
@@ -235,7 +233,7 @@ fn responses(sent: &[Fillers], response: WriteTxnMarkersResponse) -> Vec<FillRes
     }
     let outcome = |one: &Fillers| {
         let name = &one.partition;
-        match codes.get(&(one.producer_id, Arc::clone(&name.topic), name.partition)) {
+        match codes.get(&(one.producer_id, &*name.topic, name.partition)) {
             None => FillResponse::Lost,
             Some(&ErrorCode::NONE) => FillResponse::Written,
             Some(
@@ -328,7 +326,7 @@ mod tests {
             ],
         };
         assert_eq!(
-            responses(&sent, response),
+            responses(&sent, &response),
             [
                 FillResponse::Written,
                 FillResponse::Error(fenced.0),
