@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use self::AlignError::Unreadable;
+use super::bounds::{Bounds, TIMEOUT, read_bounds, starts_and};
 use super::compared::{Compared, may_be_compaction};
 use super::uncompared::is_replaced;
 use super::{BothTopics, VerifyOptions, read_ends};
@@ -18,13 +19,10 @@ use crate::domain::types::{LeaderEpoch, ProducerId, TopicId, TopicPartition};
 use crate::kafka::admin::describe_configs;
 use crate::kafka::cluster::{Cluster, Lane, Side};
 use crate::kafka::comparer::Comparer;
-use crate::kafka::offsets::{ListedOffset, OffsetKind, PartitionError, list_offsets};
+use crate::kafka::offsets::OffsetKind;
 use crate::kafka::reader::{ReadError, ReadOptions, VisibleReader};
 use crate::kafka::tail::{proof_start, tail};
 use crate::wire::empties::is_empty;
-
-/// The time limit for reading one batch.
-const TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Equal records of this size at the end of both logs are enough.
 const PROOF_BYTES: usize = 64 << 10;
@@ -112,7 +110,20 @@ impl<E: std::error::Error + 'static> From<E> for AlignError {
 
 /// Compares the two logs: the end of the destination's log, or all of it if that end has batches of other producers.
 pub(crate) async fn align(request: Request) -> Alignment {
-    match request.compare().await {
+    let (source, destination) = (&request.source, &request.destination);
+    let partitions = [request.partition.clone()];
+    let found = read_bounds(source, destination, &partitions, request.timeout).await;
+    let bounds = found.of(&request.partition);
+    Box::pin(align_within(request, bounds)).await
+}
+
+/// Like [`align`], for a caller that has read the `bounds` of many partitions together.
+pub(crate) async fn align_within(request: Request, bounds: Result<Bounds, String>) -> Alignment {
+    let compared = match bounds {
+        Ok(bounds) => request.compare(bounds).await,
+        Err(message) => Err(Unreadable(message)),
+    };
+    match compared {
         Ok(agreed) => Alignment::Equal(agreed),
         Err(AlignError::Differs(failure)) => Alignment::Stop(failure),
         Err(AlignError::InUse { offset, reason }) => Alignment::InUse { offset, reason },
@@ -147,9 +158,15 @@ pub(crate) async fn writer_at(
 }
 
 impl Request {
-    async fn compare(&self) -> Result<Agreed, AlignError> {
-        let leader_epoch = self.source_leader_epoch();
-        let ends = self.ends().await?;
+    async fn compare(&self, bounds: Bounds) -> Result<Agreed, AlignError> {
+        let leader_epoch = bounds.source_leader_epoch;
+        let ends = Ends {
+            source_log_start_offset: bounds.source.0,
+            source_log_end_offset: bounds.source.1,
+            destination_log_start_offset: bounds.destination.0,
+            destination_log_end_offset: self.destination_log_end_offset,
+            destination_last_stable_offset: bounds.destination.1,
+        };
         let (source_end, end) = (ends.source_log_end_offset, ends.destination_log_end_offset);
         if end <= source_end || !self.is_ahead_by_stop(&ends).await? {
             let agreed = self.compare_ends(ends, leader_epoch).await?;
@@ -349,7 +366,7 @@ impl Request {
         if left_out.is_empty() {
             return Ok(kept);
         }
-        let (_, stable) = self.start_and(&self.source, OffsetKind::LastStable).await?;
+        let stable = self.source_last_stable_offset().await?;
         for one in left_out {
             if one.first_offset < stable {
                 let (source, partition) = (self.source.clone(), self.partition.clone());
@@ -495,51 +512,11 @@ impl Request {
         Ok(policy.is_some_and(|policy| policy.contains("compact")))
     }
 
-    async fn ends(&self) -> Result<Ends, AlignError> {
-        // The destination comes first: its log start follows the source's, so it is then never the higher one by chance.
-        let (start, stable) = self
-            .start_and(&self.destination, OffsetKind::LastStable)
-            .await?;
-        let (source_start, source_end) = self.start_and(&self.source, OffsetKind::LogEnd).await?;
-        Ok(Ends {
-            source_log_start_offset: source_start,
-            source_log_end_offset: source_end,
-            destination_log_start_offset: start,
-            destination_log_end_offset: self.destination_log_end_offset,
-            destination_last_stable_offset: stable,
-        })
-    }
-
-    /// The log start and one other offset.
-    async fn start_and(
-        &self,
-        cluster: &Cluster,
-        other: OffsetKind,
-    ) -> Result<(i64, i64), AlignError> {
-        let side = cluster.side();
-        let Some((broker, epoch)) = cluster.leader(&self.partition) else {
-            return Err(Unreadable(format!(
-                "the partition has no leader at the {side}"
-            )));
-        };
-        let connection = cluster.broker(broker, Lane::Compare).await;
-        let connection = connection
-            .map_err(|error| Unreadable(format!("{side} broker {broker}: {}", chain(&error))))?;
-        let parts = [(self.partition.clone(), epoch)];
-        let (one, other) = futures::join!(
-            list_offsets(
-                &connection,
-                OffsetKind::LogStart,
-                &parts,
-                self.timeout.min(TIMEOUT)
-            ),
-            list_offsets(&connection, other, &parts, self.timeout.min(TIMEOUT)),
-        );
-        let offset = |mut responses: Vec<(_, Result<ListedOffset, _>)>| {
-            let found = responses.pop().map(|(_, found)| found);
-            found.unwrap_or(Err(PartitionError::LeftOut))
-        };
-        Ok((offset(one?)?.offset, offset(other?)?.offset))
+    async fn source_last_stable_offset(&self) -> Result<i64, AlignError> {
+        let (kind, partitions) = (OffsetKind::LastStable, [self.partition.clone()]);
+        let found = starts_and(&self.source, kind, &partitions, self.timeout).await;
+        let (_, stable) = found.of(&self.partition).map_err(Unreadable)?;
+        Ok(stable)
     }
 
     /// Compares the usual case, in which all batches at the end are ours or were adopted before. `None` if they are not.
@@ -660,7 +637,7 @@ impl Request {
 
     /// Reads the source behind the destination's end, until later records of the same keys explain the records that `side` lacks.
     async fn look_ahead(&self, side: Side, comparer: &mut Comparer) -> Result<(), AlignError> {
-        let (_, end) = self.start_and(&self.source, OffsetKind::LastStable).await?;
+        let end = self.source_last_stable_offset().await?;
         let (source, partition) = (self.source.clone(), self.partition.clone());
         let (range, options) = (self.destination_log_end_offset..end, self.options(true));
         let mut reader =

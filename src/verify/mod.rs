@@ -3,6 +3,7 @@
 //! Reads the ends of the destination before those of the source: a mirror at work then never seems to be ahead.
 
 pub(crate) mod alignment;
+pub(crate) mod bounds;
 mod cleaned;
 mod compared;
 mod ends;

@@ -1,7 +1,10 @@
 //! Compares both logs before a partition appends, a few partitions at a time. Must not decide whether they agree: `verify::alignment` does.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::future::ready;
+use std::sync::Arc;
 
+use futures::FutureExt;
 use tokio::time::Instant;
 use tracing::debug;
 
@@ -12,14 +15,18 @@ use crate::mirror::effects::Effects;
 use crate::mirror::keys::{FetcherKey, Tag};
 use crate::mirror::partition::{Partition, Partitions};
 use crate::mirror::response::Response;
-use crate::verify::alignment::{Alignment, Request, align};
+use crate::verify::alignment::{Alignment, Request, align_within};
+use crate::verify::bounds::read_bounds;
 
 /// The maximum number of comparisons at the same time for one pair of leaders. Each comparison reads up to 1 MiB from both sides. The limit
 /// is for each pair, so that a slow broker does not delay the comparisons of others.
 const AT_ONCE: usize = 4;
 
-/// The comparison with an empty copy reads no records, so more of them can share a round trip.
-const EMPTY_AT_ONCE: usize = 16;
+/// The comparison with an empty copy needs only the ends of both logs, and all partitions share the requests for them.
+const EMPTY_AT_ONCE: usize = 1_000;
+
+/// A copy that was stopped while it was empty also reads the ends of the other partitions of its topic.
+const STOPPED_EMPTY_AT_ONCE: usize = 16;
 
 /// The reason of a partition whose topic is [outdated](crate::domain::topics::desired::TopicSet::outdated).
 const NOT_LISTED: &str = "both clusters have not listed the topic since its start";
@@ -32,9 +39,17 @@ pub(crate) struct Aligner {
 /// The comparisons between one pair of leaders.
 #[derive(Debug, Default)]
 struct Comparisons {
-    /// With the end of the destination's log.
-    waiting: VecDeque<(Tag, i64)>,
+    waiting: VecDeque<Waiting>,
     running: usize,
+}
+
+#[derive(Debug)]
+struct Waiting {
+    tag: Tag,
+    /// The end of the destination's log.
+    end: i64,
+    /// The comparison begins when fewer than this number run.
+    at_once: usize,
 }
 
 impl Aligner {
@@ -50,11 +65,13 @@ impl Aligner {
             // All records that the destination has when the fence is written stay there.
             partition.drive(effects, |machine| machine.compared(Comparison::Equal));
         } else if let Some(pair) = partition.source().fetcher() {
-            self.pairs
-                .entry(pair)
-                .or_default()
-                .waiting
-                .push_back((partition.tag(), end));
+            let at_once = match end {
+                0 if partition.shared(cx).stopped_end() == Some(0) => STOPPED_EMPTY_AT_ONCE,
+                0 => EMPTY_AT_ONCE,
+                _ => AT_ONCE,
+            };
+            let (tag, comparisons) = (partition.tag(), self.pairs.entry(pair).or_default());
+            comparisons.waiting.push_back(Waiting { tag, end, at_once });
         } else {
             cx.parts.source.request_refresh();
             partition.drive(effects, |machine| machine.compared(Comparison::Unavailable));
@@ -67,22 +84,24 @@ impl Aligner {
         cx: &Context,
         effects: &mut Effects,
     ) {
-        let at_once = |end| if end == 0 { EMPTY_AT_ONCE } else { AT_ONCE };
         for (&pair, Comparisons { waiting, running }) in &mut self.pairs {
-            while let Some((tag, end)) = waiting.pop_front_if(|(_, end)| *running < at_once(*end)) {
+            let mut together = Vec::new();
+            while let Some(next) = waiting.pop_front_if(|next| *running < next.at_once) {
+                let Waiting { tag, end, .. } = next;
                 let Some(partition) = partitions.current(tag) else {
                     continue;
                 };
                 *running = running.saturating_add(1);
                 let request = request(partition, end, cx);
-                let waits = cx.topics.outdated.contains(&partition.name().topic) && !request.stops;
-                effects.send(async move {
-                    let alignment = match waits {
-                        true => Alignment::Unavailable(NOT_LISTED.to_owned()),
-                        false => Box::pin(align(request)).await,
-                    };
-                    Response::Aligned(pair, tag, alignment)
-                });
+                if cx.topics.outdated.contains(&partition.name().topic) && !request.stops {
+                    let alignment = Alignment::Unavailable(NOT_LISTED.to_owned());
+                    effects.send(ready(Response::Aligned(pair, tag, alignment)));
+                } else {
+                    together.push((tag, request));
+                }
+            }
+            if !together.is_empty() {
+                send_together(pair, together, cx, effects);
             }
         }
     }
@@ -105,6 +124,27 @@ impl Aligner {
             let comparison = evaluate(partition, alignment, cx, effects);
             partition.drive(effects, |machine| machine.compared(comparison));
         }
+    }
+}
+
+/// Reads the ends of all logs together. Each comparison then goes on alone.
+fn send_together(
+    pair: FetcherKey,
+    requests: Vec<(Tag, Request)>,
+    cx: &Context,
+    effects: &mut Effects,
+) {
+    let names = requests.iter().map(|(_, one)| one.partition.clone());
+    let (names, source) = (names.collect::<Vec<_>>(), cx.parts.source.clone());
+    let (destination, timeout) = cx.destination();
+    let read = async move { Arc::new(read_bounds(&source, &destination, &names, timeout).await) };
+    let read = read.boxed().shared();
+    for (tag, request) in requests {
+        let read = read.clone();
+        effects.send(async move {
+            let bounds = read.await.of(&request.partition);
+            Response::Aligned(pair, tag, Box::pin(align_within(request, bounds)).await)
+        });
     }
 }
 
