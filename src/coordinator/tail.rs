@@ -17,6 +17,7 @@ use super::model::ReadModel;
 use crate::domain::error_chain::chain;
 use crate::domain::records::aborted::Aborted;
 use crate::domain::types::{BatchHeader, BrokerId, LeaderEpoch, TopicId, TopicPartition};
+use crate::kafka::backoff::Backoff;
 use crate::kafka::cluster::{Cluster, Lane};
 use crate::kafka::fetch_session::{FetchLimits, Wanted};
 use crate::kafka::fetcher::{FetchError, FetchOutcome, Fetched, Fetcher};
@@ -31,12 +32,28 @@ const PARTITION_BYTES: i32 = 1024 * 1024;
 const INFLATED_BYTES: usize = 64 * 1024 * 1024;
 /// Maximum delay of a response without records.
 const LONG_POLL: Duration = Duration::from_millis(500);
-/// Pause after a failed fetch, or while no leader is known.
+/// Pause while no leader is known.
 const PAUSE: Duration = Duration::from_millis(200);
+/// Pauses after failed fetches. A broker shows a new topic a moment before it has its logs.
+const RETRIES: Backoff = Backoff {
+    first: Duration::from_millis(25),
+    cap: PAUSE,
+};
 /// The pause after a panic, since its cause is probably still there.
 pub(super) const PANIC_PAUSE: Duration = Duration::from_secs(5);
 
-type FetchDone = (BrokerId, Fetcher, Result<FetchOutcome, FetchError>);
+type FetchDone = (BrokerId, Reader, Result<FetchOutcome, FetchError>);
+
+/// The fetches from one broker.
+#[derive(Default)]
+struct Reader {
+    fetcher: Fetcher,
+    /// False before the first response without an error. Until then a fetch does not wait for records, because an empty log counts as read
+    /// only with this response.
+    waits: bool,
+    /// Failed fetches in a row.
+    failures: u32,
+}
 
 pub(super) struct Tail {
     pub(super) cluster: Cluster,
@@ -71,22 +88,22 @@ impl Tail {
     async fn follow(&self, stop: &CancellationToken) {
         let read = |partition| (partition, self.model.end(partition));
         let mut positions: BTreeMap<i32, i64> = (0..self.partitions).map(read).collect();
-        let mut idle: BTreeMap<BrokerId, Fetcher> = BTreeMap::new();
+        let mut idle: BTreeMap<BrokerId, Reader> = BTreeMap::new();
         let mut busy = BTreeSet::new();
         let mut pending: FuturesUnordered<BoxFuture<'static, FetchDone>> = FuturesUnordered::new();
         let mut leaders = self.cluster.watch();
         loop {
             for (broker, wanted) in self.wanted(&positions) {
                 if busy.insert(broker) {
-                    let fetcher = idle.remove(&broker).unwrap_or_default();
-                    pending.push(self.fetch(broker, fetcher, wanted));
+                    let reader = idle.remove(&broker).unwrap_or_default();
+                    pending.push(self.fetch(broker, reader, wanted));
                 }
             }
             tokio::select! {
                 () = stop.cancelled() => return,
-                Some((broker, fetcher, outcome)) = pending.next(), if !pending.is_empty() => {
+                Some((broker, reader, outcome)) = pending.next(), if !pending.is_empty() => {
                     busy.remove(&broker);
-                    idle.insert(broker, fetcher);
+                    idle.insert(broker, reader);
                     match outcome {
                         Ok(outcome) => {
                             for fetched in outcome.partitions {
@@ -133,11 +150,17 @@ impl Tail {
     fn fetch(
         &self,
         broker: BrokerId,
-        fetcher: Fetcher,
+        reader: Reader,
         wanted: Vec<Wanted>,
     ) -> BoxFuture<'static, FetchDone> {
+        let Reader {
+            fetcher,
+            waits,
+            failures,
+        } = reader;
+        let max_wait = if waits { LONG_POLL } else { Duration::ZERO };
         let limits = FetchLimits {
-            max_wait_ms: i32::try_from(LONG_POLL.as_millis()).unwrap_or(i32::MAX),
+            max_wait_ms: i32::try_from(max_wait.as_millis()).unwrap_or(i32::MAX),
             min_bytes: 1,
             max_bytes: RESPONSE_BYTES,
             read_committed: true,
@@ -163,11 +186,20 @@ impl Tail {
                     fetched.log_start_offset = start.unwrap_or(0);
                 }
             }
+            let reader = Reader {
+                fetcher,
+                waits: waits || !failed,
+                failures: if failed {
+                    failures.saturating_add(1)
+                } else {
+                    0
+                },
+            };
             // Brokers answer errors at once. The pause prevents a tight loop.
             if failed {
-                sleep(PAUSE).await;
+                sleep(RETRIES.pause(reader.failures, 0.0)).await;
             }
-            (broker, fetcher, outcome)
+            (broker, reader, outcome)
         }
         .boxed()
     }
