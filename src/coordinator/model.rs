@@ -157,6 +157,12 @@ impl ReadModel {
         !shards.is_empty() && shards.iter().all(|followed| followed.caught_up)
     }
 
+    /// Returns when the model [is loaded](Self::is_loaded). Cancel safe.
+    pub(crate) async fn until_loaded(&self) {
+        let mut changes = self.watch();
+        while !self.is_loaded() && changes.changed().await.is_ok() {}
+    }
+
     /// State partitions whose high watermark the reader has not reached yet.
     pub fn unread(&self) -> Vec<i32> {
         let shards = self.read();

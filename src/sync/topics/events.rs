@@ -25,6 +25,8 @@ pub(super) enum Event {
     AdditionsEnded,
     /// The topics whose turn the mirror has taken.
     TurnsTaken(Result<BTreeSet<Arc<str>>, TurnError>),
+    /// The source's state topic is read to its end for the first time.
+    SourceStatesLoaded,
     /// The source's state topic has new records.
     SourceStatesChanged(watch::Receiver<u64>),
     /// The source's state topic is not read any more: the process ends.

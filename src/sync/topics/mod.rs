@@ -229,8 +229,9 @@ impl TopicReconciler {
 
     /// Runs until a fatal error.
     async fn run(&mut self, mut hold_wanted: mpsc::Receiver<Arc<str>>) -> TopicsError {
-        let (mut is_open, mut coordinated) = (true, false);
-        let mut states = self.context.states.model().watch();
+        let (mut is_open, mut coordinated, mut is_read) = (true, false, false);
+        let model = self.context.states.model().clone();
+        let mut states = model.watch();
         let mut loaded = self.context.states.watch_loaded();
         loop {
             let (round, check) = self.schedule.timers();
@@ -247,6 +248,11 @@ impl TopicReconciler {
                 () = sleep_until(round.unwrap_or_else(Instant::now)), if round.is_some() => self.start_round(),
                 Ok(()) = states.changed(), if check.is_none() => self.schedule.check_after(CHECK_PAUSE),
                 () = sleep_until(check.unwrap_or_else(Instant::now)), if check.is_some() => self.check_states(),
+                // Earlier rounds could do nothing.
+                () = model.until_loaded(), if !is_read => {
+                    is_read = true;
+                    self.schedule.round_within(Duration::ZERO);
+                }
                 Ok(()) = loaded.changed() => {
                     let before = std::mem::replace(&mut coordinated, self.context.coordinates());
                     // A new coordinator checks everything at once.
@@ -356,6 +362,7 @@ impl TopicReconciler {
                 true => self.schedule.round_within(Duration::ZERO),
                 false => self.schedule.retry(),
             },
+            Event::SourceStatesLoaded => self.schedule.round_within(Duration::ZERO),
             Event::SourceStatesChanged(changes) => {
                 let link = self.context.pairing.as_ref().map(|pairing| pairing.link());
                 if link.is_some() && self.schedule.timers().1.is_none() {

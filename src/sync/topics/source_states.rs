@@ -58,6 +58,11 @@ impl SourceStates {
             reading.await;
             Event::SourceStatesClosed
         }));
+        let loading = model.clone();
+        effects.push(Effect::run(async move {
+            loading.until_loaded().await;
+            Event::SourceStatesLoaded
+        }));
         effects.push(next_change(model.watch()));
         context.upstream.set(name, &model);
         self.0 = Some((model, Instant::now()));
