@@ -52,6 +52,7 @@ use self::leading::{Leading, MemberAssignment};
 use self::offering::Offering;
 use super::cluster::{Cluster, Lane};
 use super::connection::Connection;
+use crate::domain::assign::spacing::check_spacing;
 use crate::domain::error_chain::chain;
 use crate::wire::api::groups::{JoinGroupRequest, JoinGroupResponse, SyncGroupRequest};
 use crate::wire::consumer_protocol::encode;
@@ -64,9 +65,6 @@ const LEAVE_TRIES: u32 = 3;
 /// From this version of JoinGroup on (Kafka 3.2), the coordinator tells a restarted leader that it leads. In older versions the
 /// answer names the process before the restart.
 const NAMES_LEADER: i16 = 9;
-
-/// The shortest time between two checks of the leader at changes of the work.
-const WORK_CHECK_SPACING: Duration = Duration::from_secs(1);
 
 /// One member of the group, as a future: see [`GroupMember::run`]. Dropping it ends the lease.
 #[derive(Debug)]
@@ -95,6 +93,8 @@ pub struct GroupMember {
     offering: Offering,
     work_check_due: Option<Instant>,
     work_checked: Instant,
+    /// The shortest time between two checks at changes of the work.
+    work_check_spacing: Duration,
     failures: u32,
     warned: bool,
 }
@@ -141,6 +141,7 @@ impl GroupMember {
             offering: Offering::default(),
             work_check_due: None,
             work_checked: now,
+            work_check_spacing: Duration::ZERO,
             failures: 0,
             warned: false,
         };
@@ -279,7 +280,8 @@ impl GroupMember {
         let inherited = || Leading::inherited(given.work_fingerprint);
         self.leading = leads.then(|| leading.unwrap_or_else(inherited));
         self.count_unowned();
-        self.work_check_due = Some(self.work_checked + WORK_CHECK_SPACING);
+        self.work_check_spacing = check_spacing(given.members.len(), given.partitions.len());
+        self.schedule_work_check();
         // The new membership is published before the lease opens, so that no decision uses the old one.
         self.take(generation, given);
         self.lease.open(sent);
@@ -360,10 +362,10 @@ impl GroupMember {
                         return Ok("the work or its leaders have changed");
                     }
                 }
-                () = self.shared.offered.notified() => self.work_check_due = Some(self.work_checked + WORK_CHECK_SPACING),
+                () = self.shared.offered.notified() => self.schedule_work_check(),
                 changed = self.wanted.changed(), if self.wanted_open => {
                     self.wanted_open = changed.is_ok();
-                    self.work_check_due = Some(self.work_checked + WORK_CHECK_SPACING);
+                    self.schedule_work_check();
                 }
             }
         }
@@ -417,6 +419,10 @@ impl GroupMember {
             _ => 0,
         };
         self.shared.set_unowned(unowned);
+    }
+
+    fn schedule_work_check(&mut self) {
+        self.work_check_due = Some(self.work_checked + self.work_check_spacing);
     }
 
     fn needs_rebalance(&mut self) -> bool {
