@@ -104,6 +104,12 @@ const RETRIES: Backoff = Backoff {
     cap: Duration::from_secs(5),
 };
 
+/// Pauses until the brokers show the state topic after its creation.
+const POLLS: Backoff = Backoff {
+    first: Duration::from_millis(10),
+    cap: Duration::from_millis(100),
+};
+
 /// Reads the state topic of another cluster into a separate model, until `stop`.
 pub fn read_elsewhere(
     cluster: Cluster,
@@ -462,7 +468,7 @@ impl Coordinators {
     /// Waits until the state topic exists with the right settings, and returns its id.
     async fn prepare(&self, ids: &TopicIds) -> TopicId {
         let topic = &self.parts.topic;
-        let mut failures = 0_u32;
+        let (mut failures, mut polls) = (0_u32, 0_u32);
         let mut logged: Option<String> = None;
         let id = loop {
             let parts = &self.parts;
@@ -476,7 +482,8 @@ impl Coordinators {
             match prepared.await {
                 Ok(Some(id)) => break id,
                 Ok(None) => {
-                    sleep(RETRIES.first).await;
+                    polls = polls.saturating_add(1);
+                    sleep(POLLS.pause(polls, 0.0)).await;
                     continue;
                 }
                 Err(fault) => {

@@ -9,7 +9,7 @@ use std::time::Duration;
 use futures::FutureExt;
 use futures::future::select_all;
 use tokio::sync::watch;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
 use super::{ReadModel, StateTopic};
@@ -20,8 +20,10 @@ use crate::domain::types::{BrokerId, TopicPartition};
 use crate::kafka::cluster::Cluster;
 use crate::kafka::group::{GroupHandle, Wanted};
 
-/// Waits for further changes: new topics and leader elections come in bursts.
-const BURST: Duration = Duration::from_millis(100);
+/// The limits of the wait for further changes: new topics and leader elections come in bursts. Between them, the wait is ten times as long
+/// as the listing of the work.
+const SHORTEST_BURST: Duration = Duration::from_millis(10);
+const LONGEST_BURST: Duration = Duration::from_millis(100);
 
 /// The topics of one mirror, and the destination as that mirror sees it.
 #[derive(Debug)]
@@ -90,6 +92,7 @@ impl Sharing {
         leaders.push(self.cluster.watch());
         let mut version = self.model.watch();
         loop {
+            let begun = Instant::now();
             let work = self.gather(mirrors, last_leaders);
             self.group.set_offer(self.offer(mirrors, last_leaders));
             if let Some(work) = work {
@@ -101,6 +104,7 @@ impl Sharing {
                     changed
                 });
             }
+            let burst = (begun.elapsed() * 10).clamp(SHORTEST_BURST, LONGEST_BURST);
             // The records of other mirrors say which mirror has a topic.
             let is_ours = |name: &Arc<str>| mirrors.iter().any(|mirror| mirror.name == *name);
             let follows_states =
@@ -123,7 +127,7 @@ impl Sharing {
                 }
                 Ok(()) = version.changed(), if follows_states => {}
             }
-            sleep(BURST).await;
+            sleep(burst).await;
         }
     }
 

@@ -26,6 +26,12 @@ pub(super) const POLLS: Backoff = Backoff {
     cap: Duration::from_secs(1),
 };
 
+/// Pauses between polls for the leaders of a new topic. The request is small, and the next topic waits for this step.
+const LEADER_POLLS: Backoff = Backoff {
+    first: Duration::from_millis(10),
+    cap: Duration::from_millis(200),
+};
+
 /// How many partitions metadata shows.
 pub(super) fn count(topic: &TopicMetadata) -> i32 {
     i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX)
@@ -60,7 +66,7 @@ pub(super) async fn wait_for_leaders(
             )));
         }
         polls = polls.saturating_add(1);
-        sleep(POLLS.pause(polls, random())).await;
+        sleep(LEADER_POLLS.pause(polls, random())).await;
     }
 }
 
