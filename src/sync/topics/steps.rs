@@ -16,7 +16,7 @@ use crate::domain::records::align::Shared;
 use crate::domain::state_topic::state::DesiredState;
 use crate::domain::topics::desired::{TopicEntry, TopicGate};
 
-/// Steps of different topics that run at the same time.
+/// Holds of different topics that run at the same time, and as many other steps.
 const AT_ONCE: usize = 8;
 
 /// Stopped topics that share their requests. Two such sets run at the same time.
@@ -27,6 +27,9 @@ const RESTORED_TOGETHER: usize = 256;
 pub(super) struct Steps {
     waiting: VecDeque<(Arc<str>, Work)>,
     running: usize,
+    /// A topic is copied right after its hold, so holds do not wait until all other topics are created.
+    holds: VecDeque<Arc<str>>,
+    holding: usize,
     /// Clients wait for these steps, so they have a queue of their own.
     restores: VecDeque<Arc<str>>,
     restoring: usize,
@@ -36,12 +39,17 @@ impl Steps {
     pub(super) fn push(&mut self, topic: Arc<str>, work: Work) {
         match work {
             Work::Restore => self.restores.push_back(topic),
+            Work::Hold => self.holds.push_back(topic),
             work => self.waiting.push_back((topic, work)),
         }
     }
 
     /// The next step, if it may start now.
     pub(super) fn pop(&mut self) -> Option<(Arc<str>, Work)> {
+        if let Some(topic) = self.holds.pop_front_if(|_| self.holding < AT_ONCE) {
+            self.holding = self.holding.saturating_add(1);
+            return Some((topic, Work::Hold));
+        }
         let next = self.waiting.pop_front_if(|_| self.running < AT_ONCE)?;
         self.running = self.running.saturating_add(1);
         Some(next)
@@ -60,7 +68,8 @@ impl Steps {
     pub(super) fn ended(&mut self, result: &StepResult) {
         let count = match result {
             StepResult::Restored(_) => &mut self.restoring,
-            _ => &mut self.running,
+            StepResult::Held(_) => &mut self.holding,
+            StepResult::Prepared(..) | StepResult::Recreated(_) => &mut self.running,
         };
         *count = count.saturating_sub(1);
     }

@@ -207,3 +207,20 @@ async fn a_topic_that_another_process_restores_is_not_held_any_more() {
         assert_eq!(topic.is_held(), is_held);
     }
 }
+
+#[test]
+fn a_hold_does_not_wait_for_the_creation_of_other_topics() {
+    let create = || Work::Prepare(1, crate::domain::topics::desired::Step::Create);
+    let mut steps = Steps::default();
+    for number in 0..20 {
+        steps.push(format!("new-{number}").into(), create());
+    }
+    assert_eq!(std::iter::from_fn(|| steps.pop()).count(), 8);
+    for number in 0..9 {
+        steps.push(format!("created-{number}").into(), Work::Hold);
+    }
+    assert_eq!(std::iter::from_fn(|| steps.pop()).count(), 8);
+    steps.ended(&StepResult::Held(Err(StepError::Waiting("later".into()))));
+    assert!(matches!(steps.pop(), Some((_, Work::Hold))));
+    assert!(steps.pop().is_none());
+}
