@@ -1,5 +1,6 @@
 """Real Kafka clusters on this machine, and the topic that a benchmark copies."""
 
+import functools
 import mmap
 import os
 import random
@@ -10,6 +11,7 @@ import time
 
 from processes import DEADLINE, HERE, REPOSITORY, checked, cpu_seconds, end, free_ports, say, start, wait_until
 from protocol import Client
+from resident import Resident
 
 TOPIC = "bench"
 LOG4J = REPOSITORY / "tests/kafka/log4j.properties"
@@ -144,10 +146,19 @@ log.segment.delete.delay.ms=1000
 
     def digest(self, pattern):
         """Checksums of all records of some topics, as Kafka's own consumer reads them."""
-        return checked(["java", "-Xmx1g", *KAFKA_JVM, "-cp", self.class_path, HERE / "Digest.java", self.servers, pattern])
+        return self.clients().call("digest", self.servers, pattern)
+
+    def clients(self):
+        return clients(self.class_path, self.directory.parent)
 
     def cpu(self):
         return sum(cpu_seconds(process.pid) for process in self.brokers)
+
+
+@functools.cache
+def clients(class_path, directory):
+    """Kafka's producer and consumer, for the clusters of a directory."""
+    return Resident(["java", "-Xmx1g", *KAFKA_JVM, "-cp", class_path, HERE / "Clients.java"], directory / "clients.log")
 
 
 def make_certificate(directory):
@@ -199,27 +210,12 @@ class Ends:
         return True
 
 
-def produce(options, source, directory):
-    """Appends lines of text to the source topic. They compress like business data."""
-    rng = random.Random(1)
-    words = ["".join(rng.choices(string.ascii_lowercase, k=rng.randint(3, 10))) for _ in range(2000)]
-    payload = directory / "payload"
-    with payload.open("w") as file:
-        for _ in range(2000):
-            line = ""
-            while len(line) < options.record_bytes:
-                line += f'"{rng.choice(words)}":"{rng.choice(words)} {rng.randrange(10**6)}",'
-            file.write(line[:options.record_bytes] + "\n")
-    # With a codec the producer's batch.size limits the compressed bytes that it expects.
-    properties = [f"bootstrap.servers={source.servers}", f"batch.size={options.batch_bytes}", "linger.ms=1000", "acks=1",
-                  "enable.idempotence=false", f"compression.type={options.codec}", "buffer.memory=134217728",
-                  f"max.request.size={max(1 << 20, 2 * options.batch_bytes)}"]
-    count = options.size // options.record_bytes
-    wanted, begin = Topic(source).records + count, time.monotonic()
-    printed = checked(["java", "-Xmx512m", *KAFKA_JVM, "-cp", source.class_path, "org.apache.kafka.tools.ProducerPerformance",
-                       "--topic", TOPIC, "--num-records", str(count), "--throughput", "-1", "--payload-file", payload,
-                       "--producer-props", *properties])
-    (directory / "producer.log").write_text(printed)
+def produce(options, source):
+    """Appends text to the source topic."""
+    count, before, begin = options.size // options.record_bytes, Topic(source).records, time.monotonic()
+    wanted = before + count
+    # With the number of records as the seed, no text repeats that the topic already has.
+    source.clients().call("produce", source.servers, TOPIC, count, options.record_bytes, options.batch_bytes, options.codec, before)
     topic = Topic(source)
     assert topic.records == wanted, f"produced {wanted} records, the source holds {topic.records}"
     say(f"produced in {time.monotonic() - begin:.0f} s")

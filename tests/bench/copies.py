@@ -3,19 +3,23 @@
 import dataclasses
 import json
 import os
-import re
 import statistics
 import time
 from pathlib import Path
 
 import memory
-from clusters import KAFKA_JVM, TOPIC, Cluster, make_certificate, produce
-from processes import (DEADLINE, HERE, REPOSITORY, build, checked, cpu_seconds, end, free_ports, memory_mib, say, start,
-                       wait_until)
+from clusters import TOPIC, Cluster, make_certificate, produce
+from peer import Peer
+from processes import DEADLINE, REPOSITORY, build, checked, cpu_seconds, end, free_ports, memory_mib, say, start, wait_until
 
 # Values of mirror.fill.method.
 METHODS = ["takeover", "append"]
 OURS = ["truemirror", "full-speed", "tls", *METHODS]
+PEERS = ["mm2", "mm2-tls"]
+
+# Seconds of a copy that only warms up or tries a setting, and of all copies that warm up a new JVM of MirrorMaker 2 or its TLS.
+TRIAL = 3
+FIRST_WARM_UP = 12
 
 
 @dataclasses.dataclass
@@ -51,12 +55,14 @@ class Pair:
         kafka = Path(checked([REPOSITORY / "tests/kafka/fetch", options.kafka_version]).strip())
         self.programs = build(options)
         self.programs.update(dict.fromkeys(OURS, self.programs["truemirror"]))
+        self.peer = Peer(options, self.programs["mm2"], directory)
+        self.peer.settings = self.peer.first_settings(options.codec)
         say(f"Kafka {options.kafka_version}, {os.cpu_count()} cores, load {os.getloadavg()[0]:.1f}")
         heap = f"{options.heap}g"
         # MirrorMaker 2 and the other clients get 3 GiB.
         java_bytes = (options.heap * (source_brokers + options.brokers) + 3) << 30
         self.memory = memory.keep(fills * options.size * (1 + options.brokers) + java_bytes)
-        certificate = make_certificate(directory) if "tls" in options.only else None
+        certificate = make_certificate(directory) if {"tls", "mm2-tls"} & set(options.only) else None
         self.source = Cluster("source", source_brokers, kafka, directory, source_lines, certificate=certificate, link=link, heap=heap)
         self.destination = Cluster("destination", options.brokers, kafka, directory, certificate=certificate, heap=heap)
         self.source_servers = f"127.0.0.1:{link.port}" if link else self.source.servers
@@ -65,35 +71,52 @@ class Pair:
         self.destination.wait()
 
     def fill(self):
-        """Writes the source topic. Two first copies let the brokers compile their code."""
+        """Writes the source topic."""
         options = self.options
         self.source.create_topic(TOPIC, options.partitions, 1)
-        topic = self.topic = produce(options, self.source, self.directory)
+        topic = self.topic = produce(options, self.source)
         say(f"source: {topic.bytes / 1e6:.0f} MB in batches of {topic.bytes / topic.batches:.0f} bytes, {options.partitions} "
             f"partitions, codec {options.codec}; destination: {options.brokers} brokers, acks={options.acks}")
-        self.digest = self.source.digest(TOPIC)
-        self.copy("limit")
-        self.copy("truemirror", "warm-up")
+        self.digest, self.checked = self.source.digest(TOPIC), set()
 
-    def copy(self, name, case=None):
-        """Copies the source topic into a new topic. Kafka's consumer checks truemirror's first copy of each case."""
+    def warm_up(self):
+        """Short copies let the brokers and MirrorMaker 2 compile their code. Then MirrorMaker 2 gets its best settings."""
+        options = self.options
+        for name in ["limit", "truemirror"] + ["tls"] * ("tls" in options.only):
+            self.copy(name, seconds=TRIAL)
+        if not (peers := [name for name in PEERS if name in options.only]):
+            return
+        self.peer.settings = self.peer.first_settings(options.codec)
+        for name in peers:
+            rest = TRIAL if self.peer.jvm and name == "mm2" else FIRST_WARM_UP
+            for _ in range(3):
+                if rest > 1:
+                    result = self.copy(name, seconds=rest)
+                    rest -= result.last_at - result.first_at
+        self.peer.tune(options.codec, options.partitions, lambda: self.copy(peers[0], seconds=TRIAL).rate)
+
+    def copy(self, name, case=None, seconds=None):
+        """Copies the source topic into a new topic. Kafka's consumer checks truemirror's first whole copy of each case."""
         self.destination.create_topic(TOPIC, self.options.partitions, self.options.brokers)
-        result = self.catch_up(name)
-        if name in OURS and (name, case) not in self.checked:
+        result = self.catch_up(name, seconds=seconds)
+        if name in OURS and not seconds and (name, case) not in self.checked:
             self.checked.add((name, case))
-            assert self.digest and self.destination.digest(TOPIC) == self.digest, f"{name}: the copy differs from the source"
+            self.expect_equal_copy(name)
         self.destination.delete_topic(TOPIC)
         return result
 
-    def catch_up(self, name, mirror=None):
-        """Runs a copier until the destination topic has all records."""
+    def expect_equal_copy(self, name):
+        assert self.digest and self.destination.digest(TOPIC) == self.digest, f"{name}: the copy differs from the source"
+
+    def catch_up(self, name, mirror=None, seconds=None):
+        """Runs a copier until the destination topic has all records, or for some seconds after its first record."""
         source, destination, partitions = self.source, self.destination, self.options.partitions
         wanted = source.ends(partitions).look()
         total = sum(wanted.values())
         ends = destination.ends(partitions)
         copied = sum(ends.look().values())
-        process, log = self.start(name, TOPIC, mirror)
         begin = time.monotonic()
+        process, log = self.start(name, TOPIC, mirror)
 
         def cpu():
             return cpu_seconds(process.pid), source.cpu(), destination.cpu()
@@ -104,15 +127,19 @@ class Pair:
         first_seen = copied + wait_until(f"the first record of {name} (see {log})", DEADLINE,
                                          lambda: is_running() and sum(ends.look().values()) - copied, max(0.02, partitions / 4000))
         first_at, first_cpu = time.monotonic(), cpu()
+
+        def is_over():
+            return seconds and time.monotonic() - first_at >= seconds
         wait_until(f"the copy of {name} (see {log})", int(DEADLINE - (first_at - begin)),
-                   lambda: is_running() and ends.drop_complete(wanted), 0.02)
+                   lambda: is_running() and (is_over() or ends.drop_complete(wanted)), 0.02)
+        last_seen = sum(destination.ends(partitions).look().values()) if seconds else total
         now, last_cpu, peak = time.monotonic(), cpu(), memory_mib(process.pid)
-        assert first_seen < total, f"{name} was too quick to be measured; raise --size"
-        end(process, 15)
+        assert first_seen < last_seen, f"{name} was too quick or too slow to be measured; change --size"
+        self.stop(name, process)
         found = destination.ends(partitions).look()
-        assert found == wanted, f"{name}: the destination ends at {found}, the source at {wanted}"
+        assert seconds or found == wanted, f"{name}: the destination ends at {found}, the source at {wanted}"
         # The records of the first look came before the clock was started.
-        gigabytes = self.topic.bytes * (total - first_seen) / total / 1e9
+        gigabytes = self.topic.bytes * (last_seen - first_seen) / total / 1e9
         used = ((last - before) / gigabytes for before, last in zip(first_cpu, last_cpu))
         return Result(gigabytes * 1e3 / (now - first_at), *used, peak, first_at - begin, first_at, now)
 
@@ -120,22 +147,36 @@ class Pair:
         """Starts a copier for this mirror, or for a new mirror. Returns its process and its log."""
         self.started += 1
         self.mirror = mirror or f"{name}{self.started}"
+        if name in PEERS:
+            tls = name == "mm2-tls"
+            return self.peer.start(self.mirror, *self.servers(tls), topics, self.options.codec, self.options.acks,
+                                   self.directory / "tls.crt" if tls else None)
         if name == "limit":
             command = [self.programs[name], self.source_servers, self.destination.servers, topics, self.options.acks]
-        elif name == "mm2":
-            # The heap is that of Connect's start script.
-            command = ["java", "-Xms256m", "-Xmx2g", *KAFKA_JVM, "-cp", self.programs[name],
-                       "org.apache.kafka.connect.mirror.MirrorMaker", self.configure_mm2(topics)]
         else:
             command = [self.programs[name], "run", "--config", self.configure_truemirror(name, topics)]
         log = self.directory / f"{self.mirror}.log"
         return start(command, log, name == "limit"), log
 
+    def stop(self, name, process):
+        if name in PEERS:
+            self.peer.stop()
+        else:
+            end(process, 15)
+
+    def command(self, name, *words):
+        """Sends a command to the truemirror that runs."""
+        checked([self.programs[name], *words, "--server", f"127.0.0.1:{self.listener_port}", "--mirror", self.mirror])
+
+    def servers(self, tls):
+        """The bootstrap servers of the source and of the destination."""
+        return (self.source.tls_servers, self.destination.tls_servers) if tls else (self.source_servers, self.destination.servers)
+
     def configure_truemirror(self, name, topics):
+        """`topics` is a pattern or a list of patterns."""
         tls = name == "tls"
         options, config = self.options, self.directory / f"{self.mirror}.toml"
-        source = self.source.tls_servers if tls else self.source_servers
-        destination = self.destination.tls_servers if tls else self.destination.servers
+        source, destination = self.servers(tls)
         security = f'protocol = "SSL"\nca_file = "{self.directory / "tls.crt"}"' if tls else ""
         fill = f'[mirror.fill]\nmethod = "{name}"' if name in METHODS else ""
         takeover = f"""[destination.takeover]
@@ -165,22 +206,13 @@ bootstrap_servers = {json.dumps(source.split(","))}
 [mirror.source.security]
 {security}
 [mirror.topics]
-include = ["{topics}"]
+include = {json.dumps([topics] if isinstance(topics, str) else topics)}
 {f"replication_factor = {options.brokers}" if options.profile == "old" else ""}
 {fill}
 [mirror.append]
 acks = {'"all"' if options.acks == "all" else 1}
 {"back_off = false" if name == "full-speed" else ""}
 {Path(options.truemirror_config).read_text() if options.truemirror_config else ""}""")
-        return config
-
-    def configure_mm2(self, topics):
-        options, config = self.options, self.directory / f"{self.mirror}.properties"
-        words = {"source": self.mirror, "source_servers": self.source_servers, "destination_servers": self.destination.servers,
-                 "topic": topics, "tasks": options.mm2_tasks, "codec": options.codec,
-                 "acks": options.acks, "idempotence": "true" if options.acks == "all" else "false",
-                 "replication_factor": options.brokers}
-        config.write_text(re.sub(r"\{(\w+)\}", lambda found: str(words[found[1]]), (HERE / "mm2.properties").read_text()))
         return config
 
     def expect_equal(self, topics):

@@ -43,7 +43,7 @@ def build(options):
         checked(["cargo", "build", "--release", "--locked", "--quiet", "--features", "bench", "--bins"])
     jars = HERE / "target/mm2"
     stamp = (HERE / "pom.xml").read_text()
-    if "mm2" in options.only and not ((jars / "stamp").is_file() and (jars / "stamp").read_text() == stamp):
+    if {"mm2", "mm2-tls"} & set(options.only) and not ((jars / "stamp").is_file() and (jars / "stamp").read_text() == stamp):
         shutil.rmtree(jars, ignore_errors=True)
         checked(["mvn", "-q", "-B", "-f", HERE / "pom.xml", "dependency:copy-dependencies", "-DincludeScope=runtime",
                  f"-DoutputDirectory={jars}"])
@@ -76,11 +76,12 @@ def memory_mib(pid, field="VmHWM"):
     return int(re.search(rf"{field}:\s+(\d+) kB", Path(f"/proc/{pid}/status").read_text())[1]) / 1024
 
 
-def start(arguments, log, with_input=False):
+def start(arguments, log, with_input=False, with_output=False):
     # In a group of its own: Ctrl-C reaches this script alone, which ends it.
     process = subprocess.Popen([str(argument) for argument in arguments], process_group=0, cwd=REPOSITORY,
                                stdin=subprocess.PIPE if with_input else subprocess.DEVNULL,
-                               stdout=log.open("wb"), stderr=subprocess.STDOUT)
+                               stdout=subprocess.PIPE if with_output else log.open("wb"),
+                               stderr=log.open("wb") if with_output else subprocess.STDOUT)
     processes.append(process)
     return process
 

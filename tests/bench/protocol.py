@@ -52,7 +52,7 @@ class Client:
         return brokers, leaders
 
     def create_topic(self, name, partitions, replication_factor, more=()):
-        pairs = [("compression.type", "producer"), ("message.timestamp.type", "CreateTime"), *more]
+        pairs = {"compression.type": "producer", "message.timestamp.type": "CreateTime", **dict(more)}.items()
         configs = b"".join(text(key) + text(value) for key, value in pairs)
         topic = text(name) + struct.pack(">ihi", partitions, replication_factor, 0) + struct.pack(">i", len(pairs)) + configs
         answer = self.call(19, 2, struct.pack(">i", 1) + topic + struct.pack(">ib", 30_000, 0))

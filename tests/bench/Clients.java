@@ -1,0 +1,143 @@
+import java.io.BufferedReader;
+import java.io.InputStreamReader;
+import java.io.PrintStream;
+import java.nio.ByteBuffer;
+import java.time.Duration;
+import java.util.Arrays;
+import java.util.Map;
+import java.util.SplittableRandom;
+import java.util.TreeMap;
+import java.util.zip.CRC32C;
+import org.apache.kafka.clients.consumer.KafkaConsumer;
+import org.apache.kafka.clients.producer.KafkaProducer;
+import org.apache.kafka.clients.producer.ProducerRecord;
+import org.apache.kafka.common.TopicPartition;
+import org.apache.kafka.common.serialization.ByteArrayDeserializer;
+import org.apache.kafka.common.serialization.ByteArraySerializer;
+
+/**
+ * Kafka's own clients. Each line of standard input is a command with tabs between its words. An empty line ends each response.
+ *
+ * `digest SERVERS PATTERN` prints a checksum of offsets, timestamps, keys, values and headers for each partition.
+ * `produce SERVERS TOPIC RECORDS RECORD-BYTES BATCH-BYTES CODEC SEED` appends records of text.
+ */
+public class Clients {
+    public static void main(String[] args) {
+        var out = System.out;
+        System.setOut(System.err);
+        org.apache.log4j.LogManager.getLoggerRepository().setThreshold(org.apache.log4j.Level.WARN);
+        new BufferedReader(new InputStreamReader(System.in)).lines().map(line -> line.split("\t")).forEach(words -> {
+            if (words[0].equals("digest")) {
+                digest(words[1], words[2], out);
+            } else {
+                produce(words[1], words[2], Long.parseLong(words[3]), Integer.parseInt(words[4]), Integer.parseInt(words[5]), words[6],
+                    new Text(Long.parseLong(words[7])));
+            }
+            out.println();
+        });
+    }
+
+    private static void digest(String servers, String pattern, PrintStream out) {
+        Map<String, Object> config = Map.of(
+            "bootstrap.servers", servers, "isolation.level", "read_committed", "auto.offset.reset", "earliest",
+            "max.poll.records", 100_000, "receive.buffer.bytes", -1, "fetch.max.wait.ms", 50);
+        try (var consumer = new KafkaConsumer<>(config, new ByteArrayDeserializer(), new ByteArrayDeserializer())) {
+            var partitions = consumer.listTopics().values().stream().flatMap(list -> list.stream())
+                .filter(info -> info.topic().matches(pattern))
+                .map(info -> new TopicPartition(info.topic(), info.partition())).toList();
+            consumer.assign(partitions);
+            var ends = consumer.endOffsets(partitions);
+            var sums = new TreeMap<String, CRC32C>();
+            while (partitions.stream().anyMatch(partition -> consumer.position(partition) < ends.get(partition))) {
+                var records = consumer.poll(Duration.ofSeconds(1));
+                for (var partition : records.partitions()) {
+                    var sum = sums.computeIfAbsent(partition.toString(), name -> new CRC32C());
+                    for (var record : records.records(partition)) {
+                        sum.update(ByteBuffer.allocate(16).putLong(record.offset()).putLong(record.timestamp()).flip());
+                        add(sum, record.key());
+                        add(sum, record.value());
+                        for (var header : record.headers()) {
+                            add(sum, header.key().getBytes());
+                            add(sum, header.value());
+                        }
+                    }
+                }
+            }
+            sums.forEach((name, sum) -> out.println(name + " " + sum.getValue()));
+        }
+    }
+
+    private static void add(CRC32C sum, byte[] bytes) {
+        sum.update(bytes == null ? -1 : bytes.length);
+        if (bytes != null) {
+            sum.update(bytes);
+        }
+    }
+
+    private static void produce(String servers, String topic, long records, int recordBytes, int batchBytes, String codec, Text text) {
+        // With a codec batch.size limits the compressed bytes that the producer expects.
+        Map<String, Object> config = Map.of(
+            "bootstrap.servers", servers, "batch.size", batchBytes, "linger.ms", 1000, "acks", "1", "enable.idempotence", false,
+            "compression.type", codec, "buffer.memory", 128L << 20, "max.request.size", Math.max(1 << 20, 2 * batchBytes));
+        try (var producer = new KafkaProducer<>(config, new ByteArraySerializer(), new ByteArraySerializer())) {
+            for (long n = 0; n < records; n++) {
+                producer.send(new ProducerRecord<>(topic, text.next(recordBytes)));
+            }
+        }
+    }
+
+    /** Fields such as `"word":"word 123456",` from 2,000 words and random numbers. They compress like business data, and no value repeats. */
+    private static class Text {
+        private static final int WORDS = 2000;
+        /** Each piece is copied with this length, which is quicker than with its own. The next piece overwrites the rest. */
+        private static final int SLOT = 16;
+
+        // The pieces: each word as a key, each word as a value, the first three digits, the last three digits.
+        private final byte[] pieces = new byte[(2 * WORDS + 2000) * SLOT];
+        private final int[] lengths = new int[2 * WORDS + 2000];
+        private final SplittableRandom random;
+        private byte[] fields = new byte[0];
+
+        Text(long seed) {
+            var letters = new SplittableRandom(-1);
+            for (int n = 0; n < WORDS; n++) {
+                int length = letters.nextInt(3, 11);
+                var word = new String(letters.ints(length, 'a', 'z' + 1).toArray(), 0, length);
+                define(n, "\"" + word + "\":\"");
+                define(WORDS + n, word + " ");
+            }
+            for (int n = 0; n < 1000; n++) {
+                var digits = Integer.toString(1000 + n).substring(1);
+                define(2 * WORDS + n, digits);
+                define(2 * WORDS + 1000 + n, digits + "\",");
+            }
+            random = new SplittableRandom(seed);
+        }
+
+        private void define(int piece, String text) {
+            lengths[piece] = text.length();
+            System.arraycopy(text.getBytes(), 0, pieces, piece * SLOT, text.length());
+        }
+
+        byte[] next(int length) {
+            if (fields.length < length + 4 * SLOT) {
+                fields = new byte[length + 4 * SLOT];
+            }
+            for (int at = 0; at < length;) {
+                long bits = random.nextLong();
+                at = put(at, 0, WORDS, bits);
+                at = put(at, WORDS, WORDS, bits >>> 16);
+                at = put(at, 2 * WORDS, 1000, bits >>> 32);
+                at = put(at, 2 * WORDS + 1000, 1000, bits >>> 48);
+            }
+            return Arrays.copyOf(fields, length);
+        }
+
+        /** Appends one of `count` pieces, chosen by the low 16 bits. Returns the new end. */
+        private int put(int at, int first, int count, long bits) {
+            int piece = first + (((int) bits & 0xffff) * count >>> 16);
+            System.arraycopy(pieces, piece * SLOT, fields, at, SLOT);
+            return at + lengths[piece];
+        }
+    }
+}
