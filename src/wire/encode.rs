@@ -244,12 +244,7 @@ pub(super) fn put_varint(out: &mut Vec<u8>, value: i64) {
 pub(super) fn compress(plain: &[u8], codec: Codec) -> std::io::Result<Vec<u8>> {
     match codec {
         Codec::None => Ok(plain.to_vec()),
-        Codec::Gzip => {
-            let mut encoder =
-                flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::default());
-            encoder.write_all(plain)?;
-            encoder.finish()
-        }
+        Codec::Gzip => compress_gzip(plain, flate2::Compression::default()),
         Codec::Snappy => compress_xerial(plain),
         Codec::Lz4 => {
             // Kafka's reader takes independent blocks only (`Lz4BlockInputStream`), and writes blocks of 64 KiB.
@@ -262,6 +257,22 @@ pub(super) fn compress(plain: &[u8], codec: Codec) -> std::io::Result<Vec<u8>> {
         }
         Codec::Zstd => zstd::bulk::compress(plain, zstd::DEFAULT_COMPRESSION_LEVEL),
     }
+}
+
+/// The same at a low level, for joined batches. One large batch compresses better than its small parts, which makes up for the level.
+pub(super) fn compress_quickly(plain: &[u8], codec: Codec) -> std::io::Result<Vec<u8>> {
+    match codec {
+        // Level 1 of zlib-rs has fixed Huffman codes, which make text much larger.
+        Codec::Gzip => compress_gzip(plain, flate2::Compression::new(2)),
+        Codec::Zstd => zstd::bulk::compress(plain, 1),
+        Codec::None | Codec::Snappy | Codec::Lz4 => compress(plain, codec),
+    }
+}
+
+fn compress_gzip(plain: &[u8], level: flate2::Compression) -> std::io::Result<Vec<u8>> {
+    let mut encoder = flate2::write::GzEncoder::new(Vec::new(), level);
+    encoder.write_all(plain)?;
+    encoder.finish()
 }
 
 /// Snappy in the Java client's block framing, which every Kafka reader takes.

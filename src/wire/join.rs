@@ -7,8 +7,9 @@
 use bytes::{Buf, Bytes};
 
 use super::batch::{HEADER_BYTES, RawBatch, write_header};
-use super::encode::{compress, put_varint};
-use super::records::{decompress, take_varint, take_varlong};
+use super::encode::{compress_quickly, put_varint};
+use super::inflater::Inflater;
+use super::records::{take_varint, take_varlong};
 use crate::domain::types::{BatchHeader, Codec, ProducerEpoch, ProducerId};
 
 /// Joins the first of `batches` into a batch of at most `limit_bytes`, and tells their number. `None` if the first cannot be joined with the
@@ -31,15 +32,22 @@ pub fn join<'a>(
         ..*first
     };
     let bytes: usize = run.iter().map(|batch| batch.header.size_bytes).sum();
-    // A frame can grow by a few bytes.
-    let mut joined = Vec::with_capacity(bytes.saturating_add(bytes / 32));
+    let mut joined = Vec::with_capacity(match codec {
+        // A frame can grow by a few bytes.
+        Codec::None => bytes.saturating_add(bytes / 32),
+        // The last batch is written before it is found to exceed the limit.
+        _ => bytes
+            .saturating_mul(8)
+            .min(limit_bytes.saturating_add(limit_bytes / 8)),
+    });
+    let mut inflater = Inflater::default();
     joined.resize(HEADER_BYTES, 0);
     let mut count = 0;
     for batch in run {
         let end = joined.len();
-        let records = decompress(batch.payload(), codec, limit_bytes).ok();
+        let records = inflater.inflate(batch.payload(), codec, limit_bytes);
         let is_read = records
-            .and_then(|records| put_records(&mut joined, &records, batch, &header))
+            .and_then(|records| put_records(&mut joined, records, batch, &header))
             .is_some();
         if !is_read || joined.len() > limit_bytes {
             joined.truncate(end);
@@ -55,9 +63,9 @@ pub fn join<'a>(
         return None;
     }
     if codec != Codec::None {
-        let packed = compress(joined.get(HEADER_BYTES..)?, codec).ok()?;
-        joined.truncate(HEADER_BYTES);
-        joined.extend_from_slice(&packed);
+        let packed = compress_quickly(joined.get(HEADER_BYTES..)?, codec).ok()?;
+        // A new buffer, because the batch would keep the capacity for its decompressed records.
+        joined = [joined.get(..HEADER_BYTES)?, packed.as_slice()].concat();
     }
     header.last_offset_delta = header.record_count.checked_sub(1)?;
     header.size_bytes = joined.len();

@@ -14,6 +14,7 @@ pub(crate) mod fillers;
 pub mod frame;
 mod group_record;
 pub mod history_record;
+mod inflater;
 pub mod join;
 pub mod mirror_rpc;
 pub mod recode;

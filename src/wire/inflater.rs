@@ -1,0 +1,103 @@
+//! Decompresses many small batches with one buffer and one context. For a batch of a few kilobytes, setting up a streaming decoder costs
+//! more than decoding. Must not accept a payload that `records::decompress` finds damaged.
+
+use bytes::{Buf, Bytes};
+use zstd::zstd_safe::DCtx;
+
+use super::records::decompress;
+use crate::domain::types::Codec;
+
+/// The size of the buffer, and of the lz4 blocks that Kafka's clients write.
+const BUFFER_BYTES: usize = 64 * 1024;
+
+/// The header of an lz4 frame as Kafka's clients write it: independent blocks of 64 KiB, without checksums.
+const LZ4_HEADER: [u8; 7] = [0x04, 0x22, 0x4d, 0x18, 0x60, 0x40, 0x82];
+
+/// The end of such a frame.
+const LZ4_END: [u8; 4] = [0; 4];
+
+/// Allocates nothing until a batch needs it.
+#[derive(Default)]
+pub(super) struct Inflater {
+    buffer: Vec<u8>,
+    zstd: Option<DCtx<'static>>,
+    /// The records of the last batch that did not go through the buffer.
+    other: Bytes,
+}
+
+impl Inflater {
+    /// The records of a payload. `None` if it is damaged, or decompresses to more than `max_bytes`.
+    pub(super) fn inflate(
+        &mut self,
+        payload: Bytes,
+        codec: Codec,
+        max_bytes: usize,
+    ) -> Option<&[u8]> {
+        if let Some(bytes) = self.fill_buffer(&payload, codec) {
+            return self.buffer.get(..bytes).filter(|_| bytes <= max_bytes);
+        }
+        self.other = decompress(payload, codec, max_bytes).ok()?;
+        Some(self.other.as_ref())
+    }
+
+    /// Returns the size of the records. `None` for every payload that is not small and common.
+    fn fill_buffer(&mut self, payload: &[u8], codec: Codec) -> Option<usize> {
+        match codec {
+            Codec::Lz4 => {
+                let mut block = payload.strip_prefix(&LZ4_HEADER)?.strip_suffix(&LZ4_END)?;
+                // The length of an uncompressed block has its highest bit set, so it never matches.
+                let length = usize::try_from(block.try_get_u32_le().ok()?).ok()?;
+                if length != block.len() || length > BUFFER_BYTES {
+                    return None;
+                }
+                self.buffer.resize(BUFFER_BYTES, 0);
+                lz4_flex::block::decompress_into(block, &mut self.buffer).ok()
+            }
+            Codec::Zstd => {
+                self.buffer.resize(BUFFER_BYTES, 0);
+                let context = self.zstd.get_or_insert_with(DCtx::create);
+                context.decompress(self.buffer.as_mut_slice(), payload).ok()
+            }
+            Codec::None | Codec::Gzip | Codec::Snappy => None,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::wire::encode::compress;
+
+    fn text(bytes: usize) -> Vec<u8> {
+        b"some text ".iter().copied().cycle().take(bytes).collect()
+    }
+
+    #[test]
+    fn small_batches_go_through_the_buffer_and_all_others_are_read_too() {
+        let mut inflater = Inflater::default();
+        for codec in [Codec::Lz4, Codec::Zstd, Codec::Gzip, Codec::Snappy] {
+            for bytes in [4_000, BUFFER_BYTES + 1, 500, BUFFER_BYTES] {
+                let plain = text(bytes);
+                let payload = Bytes::from(compress(&plain, codec).unwrap());
+                let fits = matches!(codec, Codec::Lz4 | Codec::Zstd) && bytes <= BUFFER_BYTES;
+                let filled = inflater.fill_buffer(&payload, codec);
+                assert_eq!(filled, fits.then_some(bytes), "{codec:?}, {bytes}");
+                let found = inflater.inflate(payload.clone(), codec, bytes);
+                assert_eq!(found, Some(plain.as_slice()), "{codec:?}, {bytes}");
+                assert_eq!(inflater.inflate(payload, codec, bytes - 1), None);
+            }
+        }
+    }
+
+    #[test]
+    fn two_frames_are_read_and_half_a_frame_is_not() {
+        let mut inflater = Inflater::default();
+        for codec in [Codec::Lz4, Codec::Zstd] {
+            let frame = compress(&text(1_000), codec).unwrap();
+            let half = Bytes::copy_from_slice(&frame[..frame.len() / 2]);
+            assert_eq!(inflater.inflate(half, codec, 2_000), None);
+            let found = inflater.inflate(frame.repeat(2).into(), codec, 2_000);
+            assert_eq!(found, Some(text(2_000).as_slice()));
+        }
+    }
+}
