@@ -11,6 +11,7 @@
 //! 1. A fetcher (`mirror/fetch`) sends one request to a source broker for all partitions that one destination broker leads. The response has
 //!    raw batches up to the last stable offset. Partitions that are behind have requests of their own (`mirror/fetch/backlog.rs`).
 //! 2. [`domain::plan`] compares the batches of a partition with the next offset to fetch: append the batch, encode it again, or fill a hole.
+//!    Workers encode batches again (`mirror/fetch/recoder.rs`).
 //! 3. The queue of the partition (`mirror/partition/queue.rs`) holds batches and holes. `limits.memory` bounds it.
 //! 4. [`domain::append`] decides the next request: a batch with the next sequence, control records for a hole, or a read of the
 //!    destination's log first.
@@ -53,6 +54,7 @@
 //! | The time and disk space that `init`, `check` and `plan` announce | `cli/survey/cost.rs`; `stretches.rs` and `samples.rs` beside it read the clusters |
 //! | A backlog backs off, or does not | `domain/throughput/other_producers.rs` decides; `mirror/append/other_producers.rs` sends the requests |
 //! | An open transaction is held back | `mirror/fetch/transactions.rs` |
+//! | A batch is encoded again | `mirror/fetch/recoder.rs` gives it to `host/workers.rs`; `wire/recode.rs` encodes |
 //! | A stop finds the source dead | `mirror/stop/source_liveness.rs` |
 //! | A stop writes a control record, or none | `domain/partition/late.rs`; `mirror/ownership.rs` holds back the appends of a former owner |
 //! | A stop copies new partitions first | `domain/failover/additions.rs` |
@@ -113,7 +115,7 @@
 //! | [`wire`] | bytes to values and back | [`domain`] |
 //! | [`config`] | TOML to checked values, every default | [`domain`] |
 //! | [`metrics`] | all metrics | [`domain`] |
-//! | `host` | ports, clocks, random numbers and standard streams, which a simulation replaces; every module but [`domain`] and [`wire`] may import it | nothing |
+//! | `host` | ports, clocks, random numbers, workers and standard streams, which a simulation replaces; every module but [`domain`] and [`wire`] may import it | nothing |
 //! | [`domain`] | decisions; std and thiserror only | nothing |
 //!
 //! # Glossary

@@ -1,10 +1,11 @@
-//! The ports, clocks, random numbers and standard streams of the machine. A simulation replaces them for its thread. Must not know their users.
+//! The ports, clocks, random numbers, workers and standard streams of the machine. A simulation replaces them for its thread. Must not know their users.
 
 pub(crate) mod random;
 #[cfg(test)]
 pub(crate) mod seeds;
 #[cfg(test)]
 pub(crate) mod simulated;
+pub(crate) mod workers;
 
 use std::io::{self, Write};
 use std::net::SocketAddr;

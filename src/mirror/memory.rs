@@ -16,6 +16,8 @@ pub(crate) struct Memory {
     /// Reserved bytes, and bytes for brokers that lead no partition any more. They take up memory until the last of them is freed.
     left: Vec<Arc<AtomicUsize>>,
     serial: u64,
+    /// The memory for which the job of a worker waits.
+    wanted: Option<(BrokerId, usize)>,
 }
 
 /// Bytes that count against a broker's share until this value is dropped.
@@ -42,6 +44,12 @@ impl Held {
         self.is_backlog = is_backlog;
         self
     }
+
+    /// For bytes that were made of `origin`'s bytes. They keep its turn.
+    pub(crate) fn in_place_of(mut self, origin: &Self) -> Self {
+        (self.serial, self.is_backlog) = (origin.serial, origin.is_backlog);
+        self
+    }
 }
 
 impl Drop for Held {
@@ -57,6 +65,7 @@ impl Memory {
             pools: FxHashMap::default(),
             left: Vec::new(),
             serial: 0,
+            wanted: None,
         }
     }
 
@@ -103,9 +112,17 @@ impl Memory {
         self.free_bytes(broker) >= bytes.saturating_add(self.poll_bytes())
     }
 
-    /// True if the response for a backlog also leaves room for long polls.
+    /// True if the response for a backlog also leaves room for long polls, and for a job that waits.
     pub(crate) fn has_room_for_backlog(&self, broker: BrokerId, bytes: usize) -> bool {
-        self.has_room_for_poll(broker, bytes.saturating_add(self.poll_bytes()))
+        let wanted = self.wanted.filter(|(at, _)| *at == broker);
+        let job_bytes = wanted.map_or(0, |(_, bytes)| bytes.min(self.share_bytes() / 2));
+        let others_bytes = self.poll_bytes().max(job_bytes);
+        self.has_room_for_poll(broker, bytes.saturating_add(others_bytes))
+    }
+
+    /// Keeps backlogs from taking the memory that the next job of a worker needs. They would leave room for a single job only.
+    pub(crate) fn keep_for_job(&mut self, wanted: Option<(BrokerId, usize)>) {
+        self.wanted = wanted;
     }
 
     /// Counts `bytes` against `broker`'s share, even beyond its size, because the bytes have already arrived.

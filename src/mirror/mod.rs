@@ -7,7 +7,8 @@
 //!
 //! One task for each mirror owns all of its partitions. It never waits for a single broker: each request is a future, and its response is
 //! an event of the task. So a slow broker delays only its own partitions, and no partition needs a lock. The tasks of the connections move
-//! the bytes. For each batch, this task reads a header, computes two checksums and moves a few pointers.
+//! the bytes. For each batch, this task reads a header, computes two checksums and moves a few pointers. Workers
+//! (`host::workers`) decompress and compress.
 //!
 //! Each part owns its state, gets the partitions as an argument, and adds its requests, timers and steps to `Effects`. No part calls
 //! another part: this file routes.
@@ -417,16 +418,14 @@ impl Mirror {
             Response::Fetched(end) => {
                 if let Some(records) = self.fetchers.ended(*end, partitions, cx, effects) {
                     self.take_steps();
-                    let Self {
-                        cx,
-                        effects,
-                        partitions,
-                        memory,
-                        ..
-                    } = self;
+                    let (partitions, memory) = (&mut self.partitions, &mut self.memory);
                     self.fetchers
-                        .queue(records, partitions, memory, cx, effects);
+                        .queue(records, partitions, memory, &self.cx, &mut self.effects);
                 }
+            }
+            Response::Recoded(job) => {
+                self.fetchers
+                    .recoded(job, partitions, &mut self.memory, effects)
             }
             Response::Produced(produced) => {
                 self.fetchers.wake_for_broker(produced.lane.broker);

@@ -25,6 +25,7 @@ use crate::takeover::TakeoverError;
 use crate::verify::PartitionReport;
 use crate::verify::alignment::Alignment;
 use crate::wire::error_code::ErrorCode;
+use crate::wire::recode::{Piece, RecodeError};
 
 /// The end of a look for other producers at the destination.
 #[derive(Clone, Copy, Debug)]
@@ -43,6 +44,7 @@ pub(crate) enum OthersResponse {
 /// The end of a request.
 pub(crate) enum Response {
     Fetched(Box<FetchEnd>),
+    Recoded(Recoded),
     Produced(Produced),
     Connected(LaneKey, Result<Connection, ConnectError>),
     /// The round trip of a ping; `None` if the broker did not respond.
@@ -175,6 +177,14 @@ pub(crate) struct FetchEnd {
     pub(crate) requested: Vec<Requested>,
     pub(crate) took: Duration,
     pub(crate) outcome: Result<FetchOutcome, FetchError>,
+}
+
+/// A worker has encoded batches again.
+#[derive(Debug)]
+pub(crate) struct Recoded {
+    pub(crate) id: u64,
+    /// A result for each batch, up to the first error. Empty if the worker panicked.
+    pub(crate) results: Vec<Result<Vec<Piece>, RecodeError>>,
 }
 
 /// A Produce request that has ended.

@@ -1,22 +1,20 @@
-//! Takes the batches of a response into the queue of their partition: as they are, encoded again, or as holes. Must not fetch.
+//! Takes the batches of a response into the queue of their partition: as they are, by way of a worker, or as holes. Must not fetch.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
 use tracing::warn;
 
+use super::recoder::{Part, Recoder};
 use super::request::delay;
 use super::transactions;
 use crate::domain::error_chain::chain;
 use crate::domain::records::plan::{Action, Seen, plan};
-use crate::domain::types::ProducerId;
+use crate::domain::types::{BrokerId, ProducerId};
 use crate::mirror::context::Context;
 use crate::mirror::effects::Effects;
-use crate::mirror::memory::{Held, Memory};
+use crate::mirror::memory::Held;
 use crate::mirror::partition::{Partition, Queued};
 use crate::wire::batch::{BatchError, BatchErrorKind, RawBatch};
-use crate::wire::recode::{Piece, RecodeError, RecodeLimits, recode};
-use crate::wire::records::RecordsError;
 
 /// Queues the batches that consumers of the source see, and holes for the offsets at which they see no record.
 pub(super) fn queue(
@@ -24,13 +22,9 @@ pub(super) fn queue(
     batches: Vec<RawBatch>,
     aborted: Vec<(ProducerId, i64)>,
     held: &Arc<Held>,
-    memory: &mut Memory,
-    cx: &Context,
+    broker: BrokerId,
+    recoder: &mut Recoder,
 ) -> Result<(), String> {
-    let limits = RecodeLimits {
-        decompressed_bytes: cx.parts.memory_bytes.load(Ordering::Relaxed),
-        batch_bytes: partition.machine().config().max_batch_bytes,
-    };
     let (aborted, markers) = transactions::aborted(partition, &batches, aborted)?;
     let seen = batches.iter().zip(markers);
     let seen = seen.map(|(batch, abort_marker)| Seen {
@@ -40,35 +34,32 @@ pub(super) fn queue(
     let (actions, failure) = plan(partition.queue().reading().offset, seen, aborted);
     let mut batches = batches.into_iter().map(Some).collect::<Vec<_>>();
     let mut take = |index: usize| batches.get_mut(index).and_then(Option::take);
+    let needs_worker = actions
+        .iter()
+        .any(|action| matches!(action, Action::Recode { .. }));
+    let (mut parts, mut next) = (Vec::new(), partition.queue().reading().offset);
     for action in actions {
-        match action {
-            Action::Append { index } => {
-                if let Some(batch) = take(index) {
-                    partition
-                        .queue_mut()
-                        .push(Queued::new(batch, Arc::clone(held)));
-                }
+        let part = match action {
+            Action::Append { index } => take(index).map(Part::Batch),
+            Action::Recode { index } => take(index).map(|batch| Part::Recode(batch, next)),
+            Action::Fill { end_offset, epoch } => Some(Part::Hole(end_offset, epoch)),
+        };
+        match part {
+            Some(Part::Batch(batch)) if !needs_worker => partition
+                .queue_mut()
+                .push(Queued::new(batch, Arc::clone(held))),
+            Some(Part::Hole(end_offset, epoch)) if !needs_worker => {
+                partition.push_hole(end_offset, epoch)
             }
-            Action::Fill { end_offset, epoch } => partition.push_hole(end_offset, epoch),
-            Action::Recode { index } => {
-                let Some(batch) = take(index) else { continue };
-                let epoch = batch.header.partition_leader_epoch;
-                let pieces = recode(&batch, partition.queue().reading().offset, limits);
-                for piece in pieces.map_err(|error| unreadable(&error))? {
-                    match (piece, partition.source().fetcher()) {
-                        (Piece::Hole { end_offset }, _) => partition.push_hole(end_offset, epoch),
-                        (Piece::Batch(batch), Some(fetcher)) => {
-                            let own = memory.hold(fetcher.destination, batch.bytes.len());
-                            let own = Arc::new(own.for_backlog(held.is_backlog()));
-                            partition.queue_mut().push(Queued::new(batch, own));
-                        }
-                        // Without a leader, the rest is fetched again.
-                        (Piece::Batch(_), None) => return Ok(()),
-                    }
-                }
+            // The whole response waits, so that the way to fill its first hole is chosen with all of its holes in view.
+            Some(part) => {
+                next = part.end().0;
+                parts.push(part);
             }
+            None => {}
         }
     }
+    recoder.add(partition, parts, held, broker);
     failure.map_or(Ok(()), |failure| Err(failure.to_string()))
 }
 
@@ -101,19 +92,4 @@ pub(super) fn damaged(
         chain(error)
     );
     partition.queue_mut().reading_mut().block("corrupt", reason);
-}
-
-/// The reason why a batch cannot be encoded again, with advice.
-fn unreadable(error: &RecodeError) -> String {
-    let advice = match error {
-        RecodeError::Read(RecordsError::TooLarge { .. }) => {
-            "raise limits.memory, which limits the size of a decompressed batch, and restart the process"
-        }
-        RecodeError::Read(_) => "is the source log damaged?",
-        RecodeError::Write { .. } => "exclude the topic",
-    };
-    format!(
-        "truemirror must encode a batch again, because the batch lacks offsets or the source broker set its timestamps: {}; {advice}",
-        chain(error)
-    )
 }

@@ -2,6 +2,7 @@
 
 mod backlog;
 mod batches;
+mod recoder;
 mod records;
 mod request;
 mod transactions;
@@ -14,6 +15,7 @@ use tokio::time::Instant;
 use tracing::debug;
 
 use self::backlog::Backlog;
+use self::recoder::Recoder;
 pub(super) use self::records::{hole_read, source_log_read};
 use self::request::{Request, may_fetch};
 use super::context::Context;
@@ -22,7 +24,7 @@ use super::keys::{FetcherKey, PartitionKey};
 use super::memory::Memory;
 use super::partition::{Partition, Partitions};
 use super::rate_limit::{RateLimit, SharedPace};
-use super::response::{FetchEnd, Requested};
+use super::response::{FetchEnd, Recoded, Requested};
 use crate::domain::error_chain::chain;
 use crate::domain::types::{BrokerId, TopicPartition};
 use crate::kafka::cluster::{Lane, Side};
@@ -53,6 +55,7 @@ pub(super) struct Fetchers {
     due: BTreeSet<FetcherKey>,
     last_lane: u16,
     rate_limit: RateLimit,
+    recoder: Recoder,
 }
 
 /// The response to a Fetch, before its batches are queued.
@@ -76,6 +79,7 @@ impl Fetchers {
             all: BTreeMap::new(),
             due: BTreeSet::new(),
             last_lane: 0,
+            recoder: Recoder::default(),
             rate_limit: RateLimit::new(Side::Source, cx.parts.config.fetch.max_bytes_per_second),
         }
     }
@@ -188,6 +192,7 @@ impl Fetchers {
         cx: &Context,
         effects: &mut Effects,
     ) {
+        self.recoder.start(partitions, memory, cx, effects);
         if cx.is_ending || self.due.is_empty() || self.rate_limit.must_wait(effects) {
             return;
         }
@@ -333,6 +338,19 @@ impl Fetchers {
         }
     }
 
+    /// Queues the batches that a worker has encoded again.
+    pub(super) fn recoded(
+        &mut self,
+        recoded: Recoded,
+        partitions: &mut Partitions,
+        memory: &mut Memory,
+        effects: &mut Effects,
+    ) {
+        if let Some(broker) = self.recoder.ended(recoded, partitions, memory, effects) {
+            self.wake_for_broker(broker);
+        }
+    }
+
     /// Queues the batches of a response, and decides which partitions are a backlog.
     pub(super) fn queue(
         &mut self,
@@ -366,8 +384,16 @@ impl Fetchers {
                 && let Some((requested, partition)) =
                     by_key.get(index).zip(partitions.get_mut(member))
             {
-                let from = (requested.offset, key.isolation);
-                has_advanced |= records::take(partition, from, fetched, &held, memory, cx, effects);
+                let from = (requested.offset, key);
+                has_advanced |= records::take(
+                    partition,
+                    from,
+                    fetched,
+                    &held,
+                    &mut self.recoder,
+                    cx,
+                    effects,
+                );
             }
         }
         let polled = match is_poll {

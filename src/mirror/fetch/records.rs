@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use tracing::debug;
 
+use super::recoder::Recoder;
 use super::request::delay;
 use super::{batches, transactions};
 use crate::domain::append::AppendMachine;
@@ -16,8 +17,8 @@ use crate::kafka::fetcher::Fetched;
 use crate::kafka::reader::{ReadOptions, VisibleReader};
 use crate::mirror::context::Context;
 use crate::mirror::effects::{Effects, Step};
-use crate::mirror::keys::Isolation;
-use crate::mirror::memory::{Held, Memory};
+use crate::mirror::keys::FetcherKey;
+use crate::mirror::memory::Held;
 use crate::mirror::offsets::{READ_TIMEOUT, read_log};
 use crate::mirror::partition::Partition;
 use crate::mirror::response::PartitionResponse;
@@ -26,10 +27,10 @@ use crate::wire::error_code::ErrorCode;
 /// Takes the response to a fetch from `offset` on. True if the partition advanced.
 pub(super) fn take(
     partition: &mut Partition,
-    (offset, isolation): (i64, Isolation),
+    (offset, fetcher): (i64, FetcherKey),
     mut fetched: Fetched,
     held: &Arc<Held>,
-    memory: &mut Memory,
+    recoder: &mut Recoder,
     cx: &Context,
     effects: &mut Effects,
 ) -> bool {
@@ -50,7 +51,7 @@ pub(super) fn take(
         high_watermark: fetched.high_watermark,
     };
     partition.logs_mut().fetched(fetched.log_start_offset, ends);
-    if !reads_at(partition, offset) || transactions::isolation(partition) != isolation {
+    if !reads_at(partition, offset) || transactions::isolation(partition) != fetcher.isolation {
         return false;
     }
     if let Some((epoch, end)) = fetched.diverging {
@@ -71,8 +72,8 @@ pub(super) fn take(
         fetched.batches,
         fetched.aborted,
         held,
-        memory,
-        cx,
+        fetcher.destination,
+        recoder,
     ) {
         partition
             .queue_mut()

@@ -124,7 +124,7 @@ impl Partition {
                 _ => None,
             },
             source_end: self.logs.source_ends.map(|ends| ends.last_stable_offset),
-            has_entries: !self.queue.is_empty(),
+            has_entries: self.queue.front().is_some(),
             next_batch: self.queue.entries().find_map(|entry| match entry {
                 Entry::Batch(queued) => Some(queued.span),
                 Entry::Hole(_) => None,

@@ -23,7 +23,7 @@ use tokio::time::Instant;
 use self::destination_leader::DestinationLeader;
 use self::gap::Gap;
 pub(crate) use self::gap::{OwnEnd, Reader};
-pub(crate) use self::queue::{Entry, Queue, Queued};
+pub(crate) use self::queue::{Entry, Hole, Queue, Queued};
 pub(crate) use self::samples::Samples;
 use self::shortfall::LeftBehind;
 pub(crate) use self::shortfall::UNKNOWN;

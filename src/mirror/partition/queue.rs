@@ -76,7 +76,7 @@ impl Entry {
         }
     }
 
-    fn end_offset(&self) -> i64 {
+    pub(crate) fn end_offset(&self) -> i64 {
         match self {
             Self::Batch(queued) => queued.span.end_offset,
             Self::Hole(hole) => hole.end_offset,
@@ -95,6 +95,41 @@ impl Entry {
             Self::Batch(queued) => queued.span.size_bytes,
             Self::Hole(_) => 0,
         }
+    }
+}
+
+/// Fetched offsets that cannot be appended yet.
+#[derive(Debug)]
+enum Later {
+    /// A worker encodes the batches of a response again.
+    Job {
+        id: u64,
+        first_offset: i64,
+        /// The source's epoch of the batch before them.
+        epoch: LeaderEpoch,
+        bytes: usize,
+    },
+    /// An entry behind a job.
+    Entry(Entry),
+}
+
+impl Later {
+    fn first_offset(&self) -> i64 {
+        match self {
+            Self::Job { first_offset, .. } => *first_offset,
+            Self::Entry(entry) => entry.first_offset(),
+        }
+    }
+
+    fn size_bytes(&self) -> usize {
+        match self {
+            Self::Job { bytes, .. } => *bytes,
+            Self::Entry(entry) => entry.size_bytes(),
+        }
+    }
+
+    fn is_job(&self, wanted: u64) -> bool {
+        matches!(self, Self::Job { id, .. } if *id == wanted)
     }
 }
 
@@ -123,6 +158,9 @@ pub(crate) struct Acknowledged {
 #[derive(Debug)]
 pub(crate) struct Queue {
     entries: VecDeque<Entry>,
+    /// The offsets behind `entries`. It is empty, or begins with a job.
+    later: VecDeque<Later>,
+    /// The size of the batches in both.
     bytes: usize,
     /// The highest value of `bytes` since the queue was last empty.
     peak_bytes: usize,
@@ -146,6 +184,7 @@ impl Queue {
     pub(super) fn new(cursor_epoch: LeaderEpoch) -> Self {
         Self {
             entries: VecDeque::new(),
+            later: VecDeque::new(),
             bytes: 0,
             peak_bytes: 0,
             in_flight: VecDeque::new(),
@@ -195,7 +234,7 @@ impl Queue {
     }
 
     pub(crate) fn is_empty(&self) -> bool {
-        self.entries.is_empty()
+        self.entries.is_empty() && self.later.is_empty()
     }
 
     pub(crate) fn is_idle(&self) -> bool {
@@ -203,7 +242,18 @@ impl Queue {
     }
 
     pub(crate) fn len(&self) -> usize {
-        self.entries.len()
+        self.entries.len().saturating_add(self.later.len())
+    }
+
+    /// The first queued offset, also if a worker has it.
+    fn first_offset(&self) -> Option<i64> {
+        let first = self.front().map(Entry::first_offset);
+        first.or_else(|| self.later.front().map(Later::first_offset))
+    }
+
+    /// False if the queue was dropped since the job began.
+    pub(crate) fn awaits(&self, id: u64) -> bool {
+        self.later.iter().any(|one| one.is_job(id))
     }
 
     /// The size of the queued batches, without those in flight.
@@ -262,7 +312,7 @@ impl Queue {
     /// brought the hole in front, so this hole is the minimum.
     pub(super) fn holes_up_to(&self, end_offset: i64) -> Option<Stretch> {
         let fetched = self.reading.offset;
-        let first = self.front().map_or(fetched, Entry::first_offset);
+        let first = self.first_offset().unwrap_or(fetched);
         let remaining = end_offset.max(fetched).saturating_sub(first);
         let sampled = self.sample.stretch(remaining);
         let hole_end = self.next_hole().map_or(first, |hole| hole.end_offset);
@@ -298,7 +348,8 @@ impl Queue {
         if self.is_empty() {
             self.peak_bytes = 0;
         }
-        self.push_entry(Entry::Batch(queued));
+        // Only a hole can grow.
+        self.push_entry(Entry::Batch(queued), false);
         self.peak_bytes = self.peak_bytes.max(self.bytes);
     }
 
@@ -309,25 +360,99 @@ impl Queue {
         if end_offset <= first_offset {
             return;
         }
-        let open = self.entries.len() > usize::from(is_filling);
-        if let Some(Entry::Hole(last)) = self.entries.back_mut().filter(|_| open) {
-            last.end_offset = end_offset;
-            last.epoch = epoch;
-            self.reading = Reading::at(end_offset, epoch);
-            return;
-        }
-        self.push_entry(Entry::Hole(Hole {
+        let hole = Hole {
             first_offset,
             end_offset,
             epoch,
             begun: None,
-        }));
+        };
+        self.push_entry(Entry::Hole(hole), is_filling);
     }
 
-    fn push_entry(&mut self, next: Entry) {
+    fn push_entry(&mut self, next: Entry, is_filling: bool) {
         self.reading = Reading::at(next.end_offset(), next.epoch());
         self.bytes = self.bytes.saturating_add(next.size_bytes());
+        match self.later.is_empty() {
+            true => self.place(next, is_filling),
+            false => self.later.push_back(Later::Entry(next)),
+        }
+    }
+
+    fn place(&mut self, next: Entry, is_filling: bool) {
+        let open = self.entries.len() > usize::from(is_filling);
+        if let Entry::Hole(hole) = &next
+            && let Some(Entry::Hole(last)) = self.entries.back_mut().filter(|_| open)
+        {
+            (last.end_offset, last.epoch) = (hole.end_offset, hole.epoch);
+            return;
+        }
         self.entries.push_back(next);
+    }
+
+    /// Keeps the place of a worker's job, from the next offset to fetch up to `end_offset`.
+    pub(crate) fn await_job(
+        &mut self,
+        id: u64,
+        (end_offset, epoch): (i64, LeaderEpoch),
+        bytes: usize,
+    ) {
+        if self.is_empty() {
+            self.peak_bytes = 0;
+        }
+        self.later.push_back(Later::Job {
+            id,
+            first_offset: self.reading.offset,
+            epoch: self.reading.epoch,
+            bytes,
+        });
+        self.reading = Reading::at(end_offset, epoch);
+        self.bytes = self.bytes.saturating_add(bytes);
+        self.peak_bytes = self.peak_bytes.max(self.bytes);
+    }
+
+    /// Puts the entries of a job in its place. With a `failure`, the batch behind them cannot be copied, and the queue ends there.
+    pub(crate) fn end_job(
+        &mut self,
+        id: u64,
+        entries: Vec<Entry>,
+        failure: Option<String>,
+        is_filling: bool,
+    ) {
+        let Some(index) = self.later.iter().position(|one| one.is_job(id)) else {
+            return;
+        };
+        let mut behind = self.later.split_off(index);
+        let Some(Later::Job {
+            first_offset,
+            epoch,
+            mut bytes,
+            ..
+        }) = behind.pop_front()
+        else {
+            return;
+        };
+        if let Some(reason) = failure {
+            bytes = bytes.saturating_add(behind.drain(..).map(|one| one.size_bytes()).sum());
+            self.reading = match entries.last() {
+                Some(last) => Reading::at(last.end_offset(), last.epoch()),
+                None => Reading::at(first_offset, epoch),
+            };
+            self.reading.block("unfaithful", reason);
+        }
+        let new_bytes = entries.iter().map(Entry::size_bytes).sum();
+        self.bytes = self.bytes.saturating_sub(bytes).saturating_add(new_bytes);
+        self.later
+            .extend(entries.into_iter().map(Later::Entry).chain(behind));
+        while let Some(next) = self.later.pop_front() {
+            match next {
+                Later::Entry(entry) => self.place(entry, is_filling),
+                job @ Later::Job { .. } => {
+                    self.later.push_front(job);
+                    break;
+                }
+            }
+        }
+        self.sample_from(first_offset);
     }
 
     // ---- output
@@ -445,8 +570,7 @@ impl Queue {
             self.pop();
         }
         let filled = self.trim_hole(cursor);
-        let next = self.entries.front();
-        if next.is_none_or(|next| next.first_offset() != cursor) {
+        if self.first_offset() != Some(cursor) {
             self.clear(Some(cursor), false);
         }
         filled
@@ -460,6 +584,7 @@ impl Queue {
 
     fn keep(&mut self, entries: usize, cursor: Option<i64>) {
         self.entries.truncate(entries);
+        self.later.clear();
         self.bytes = 0;
         self.flow = Flow::Free;
         if let Some(hole) = self.entries.front() {

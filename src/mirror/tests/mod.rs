@@ -429,6 +429,14 @@ impl Harness {
         self.mirror.work();
     }
 
+    /// Runs the next job for a worker, and returns its result.
+    pub(super) fn job_result(&mut self) -> Option<Response> {
+        // A poll may end before it has reached all requests.
+        let mut responses =
+            (0..100).filter_map(|_| self.mirror.effects.next_response().now_or_never().flatten());
+        responses.find(|response| matches!(response, Response::Recoded(_)))
+    }
+
     /// Time goes by, and timers fire in time.
     pub(super) fn pass(&mut self, time: Duration) {
         let mut left = time;

@@ -1,0 +1,92 @@
+//! The threads for work that takes a core for long, so that no task waits for it. All mirrors of the process share them. Must not know the
+//! jobs.
+
+use std::num::NonZero;
+use std::sync::LazyLock;
+use std::time::Duration;
+
+use rustix::time::{ClockId, clock_gettime};
+use tokio::sync::Semaphore;
+
+/// Each pool has [`count`] workers, so a short job never waits for the end of a long job.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Pool {
+    /// For partitions that keep up.
+    Current,
+    /// For partitions that are behind.
+    Backlog,
+}
+
+/// The number of workers in a pool: the cores that the process may use. A seed must give the same simulation on every machine.
+pub(crate) fn count() -> usize {
+    static CORES: LazyLock<usize> =
+        LazyLock::new(|| std::thread::available_parallelism().map_or(1, NonZero::get));
+    if cfg!(test) { 2 } else { *CORES }
+}
+
+/// Runs `job` on the next free worker. Returns its result and its CPU time, or `None` if it panicked. A job that has begun runs to its end.
+pub(crate) async fn run<T: Send + 'static>(
+    pool: Pool,
+    job: impl FnOnce() -> T + Send + 'static,
+) -> Option<(T, Duration)> {
+    static CURRENT: LazyLock<Semaphore> = LazyLock::new(|| Semaphore::new(count()));
+    static BACKLOG: LazyLock<Semaphore> = LazyLock::new(|| Semaphore::new(count()));
+    // Another thread would change the order of a simulation's events.
+    #[cfg(test)]
+    if is_simulated() {
+        return Some((job(), Duration::ZERO));
+    }
+    let workers: &'static Semaphore = match pool {
+        Pool::Current => &CURRENT,
+        Pool::Backlog => &BACKLOG,
+    };
+    let worker = workers.acquire().await.ok()?;
+    let ended = tokio::task::spawn_blocking(move || {
+        let begun = cpu_time();
+        let result = job();
+        drop(worker);
+        (result, cpu_time().saturating_sub(begun))
+    });
+    ended.await.ok()
+}
+
+/// The CPU time of this thread.
+fn cpu_time() -> Duration {
+    Duration::try_from(clock_gettime(ClockId::ThreadCPUTime)).unwrap_or_default()
+}
+
+#[cfg(test)]
+fn is_simulated() -> bool {
+    use tokio::runtime::{Handle, RuntimeFlavor};
+    Handle::current().runtime_flavor() == RuntimeFlavor::CurrentThread
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::mpsc::sync_channel;
+
+    use futures::FutureExt;
+
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_full_pool_delays_only_its_own_jobs() {
+        let (mut ends, mut jobs) = (Vec::new(), Vec::new());
+        for _ in 0..count() {
+            let (end, ended) = sync_channel::<()>(1);
+            let mut job = run(Pool::Backlog, move || ended.recv().is_err()).boxed();
+            assert!((&mut job).now_or_never().is_none());
+            ends.push(end);
+            jobs.push(job);
+        }
+        let mut late = run(Pool::Backlog, || 1).boxed();
+        assert!((&mut late).now_or_never().is_none());
+        assert_eq!(run(Pool::Current, || 2).await.unwrap().0, 2);
+        assert!((&mut late).now_or_never().is_none());
+        drop(ends);
+        assert_eq!(late.await.unwrap().0, 1);
+        for job in jobs {
+            assert!(job.await.unwrap().0);
+        }
+    }
+}

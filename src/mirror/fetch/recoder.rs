@@ -1,0 +1,410 @@
+//! Has workers encode the batches of a response again, and puts the result into the partition's queue. Must not decide which batches need
+//! it: `domain::records::plan` does.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use crate::domain::error_chain::chain;
+use crate::domain::types::{BrokerId, LeaderEpoch};
+use crate::host::workers::{self, Pool};
+use crate::mirror::context::Context;
+use crate::mirror::effects::{Effects, Step};
+use crate::mirror::keys::PartitionKey;
+use crate::mirror::memory::{Held, Memory};
+use crate::mirror::partition::{Entry, Hole, Partition, Partitions, Queued};
+use crate::mirror::response::{Recoded, Response};
+use crate::wire::batch::RawBatch;
+use crate::wire::recode::{Piece, RecodeError, RecodeLimits, recode};
+use crate::wire::records::RecordsError;
+
+/// A batch is expected to decompress to this many times its size, at most.
+const RATIO: usize = 8;
+
+/// The room for the decompressed records of even the smallest batch.
+const SMALLEST_ROOM: usize = 64 * 1024;
+
+/// A job with more bytes is a backlog, even if its partition keeps up.
+const CURRENT_BYTES: usize = 128 * 1024;
+
+/// The next offsets of a response.
+#[derive(Debug)]
+pub(super) enum Part {
+    Batch(RawBatch),
+    /// A batch that is encoded again, from this offset on.
+    Recode(RawBatch, i64),
+    /// The next offset after a hole, and the source's epoch there.
+    Hole(i64, LeaderEpoch),
+}
+
+impl Part {
+    /// The next offset after the part, and the source's epoch there.
+    pub(super) fn end(&self) -> (i64, LeaderEpoch) {
+        match self {
+            Self::Batch(batch) | Self::Recode(batch, _) => (
+                batch.header.end_offset(),
+                batch.header.partition_leader_epoch,
+            ),
+            Self::Hole(end_offset, epoch) => (*end_offset, *epoch),
+        }
+    }
+
+    fn size_bytes(&self) -> usize {
+        match self {
+            Self::Batch(batch) | Self::Recode(batch, _) => batch.bytes.len(),
+            Self::Hole(..) => 0,
+        }
+    }
+}
+
+/// The response for one partition.
+#[derive(Debug)]
+struct Job {
+    id: u64,
+    key: PartitionKey,
+    broker: BrokerId,
+    first_offset: i64,
+    parts: Vec<Part>,
+    /// The memory of the response.
+    held: Arc<Held>,
+    pool: Pool,
+    /// The limit for the decompressed records of one batch. `None` after a batch has exceeded it.
+    room_bytes: Option<usize>,
+    /// The memory for the work: the results, and one batch's records as read, as written and compressed.
+    work_bytes: usize,
+}
+
+#[derive(Debug)]
+struct Running {
+    job: Job,
+    /// Its batches may decompress to `limits.memory`.
+    is_unbounded: bool,
+    _work: Option<Held>,
+}
+
+/// The jobs of a mirror. The memory of their responses bounds their number.
+#[derive(Debug, Default)]
+pub(super) struct Recoder {
+    last_id: u64,
+    current: VecDeque<Job>,
+    backlog: VecDeque<Job>,
+    running: BTreeMap<u64, Running>,
+}
+
+impl Recoder {
+    /// Takes the parts from the partition's next offset on. Its queue keeps their place, and the next fetch continues behind them.
+    pub(super) fn add(
+        &mut self,
+        partition: &mut Partition,
+        parts: Vec<Part>,
+        held: &Arc<Held>,
+        broker: BrokerId,
+    ) {
+        let Some(end) = parts.last().map(Part::end) else {
+            return;
+        };
+        self.last_id = self.last_id.wrapping_add(1);
+        let (id, first_offset) = (self.last_id, partition.queue().reading().offset);
+        let sizes = || parts.iter().map(Part::size_bytes);
+        let (bytes, largest): (usize, _) = (sizes().sum(), sizes().max().unwrap_or(0));
+        partition.queue_mut().await_job(id, end, bytes);
+        let room_bytes = largest.saturating_mul(RATIO).max(SMALLEST_ROOM);
+        let (pool, jobs) = match partition.unfetched() > 0 || bytes > CURRENT_BYTES {
+            true => (Pool::Backlog, &mut self.backlog),
+            false => (Pool::Current, &mut self.current),
+        };
+        jobs.push_back(Job {
+            id,
+            key: partition.key(),
+            broker,
+            first_offset,
+            parts,
+            held: Arc::clone(held),
+            pool,
+            room_bytes: Some(room_bytes),
+            work_bytes: room_bytes
+                .saturating_mul(2)
+                .saturating_add(largest)
+                .saturating_add(bytes),
+        });
+    }
+
+    /// Starts jobs while workers and memory are free. One job of each pool runs in any case, because only its end frees its response.
+    pub(super) fn start(
+        &mut self,
+        partitions: &Partitions,
+        memory: &mut Memory,
+        cx: &Context,
+        effects: &mut Effects,
+    ) {
+        let mut wanted = None;
+        for (pool, jobs) in [
+            (Pool::Current, &mut self.current),
+            (Pool::Backlog, &mut self.backlog),
+        ] {
+            while let Some(job) = jobs.pop_front() {
+                let partition = partitions.get(job.key);
+                let Some(partition) = partition.filter(|one| one.queue().awaits(job.id)) else {
+                    continue;
+                };
+                let others = || self.running.values().filter(|one| one.job.pool == pool);
+                let (is_first, is_unbounded) = match pool {
+                    Pool::Current => (others().next().is_none(), false),
+                    Pool::Backlog => {
+                        let is_first = !others().any(|one| one.is_unbounded);
+                        (is_first, is_first)
+                    }
+                };
+                let has_worker = others().count() < workers::count();
+                let has_room = memory.has_room_for_poll(job.broker, job.work_bytes);
+                if !has_worker || !(is_first || has_room && job.room_bytes.is_some()) {
+                    if has_worker && !has_room {
+                        wanted = Some((job.broker, job.work_bytes));
+                    }
+                    jobs.push_front(job);
+                    break;
+                }
+                let all_bytes = cx.parts.memory_bytes.load(Ordering::Relaxed);
+                let room_bytes = job.room_bytes.filter(|_| !is_unbounded);
+                let limits = RecodeLimits {
+                    decompressed_bytes: room_bytes.map_or(all_bytes, |bytes| bytes.min(all_bytes)),
+                    batch_bytes: partition.machine().config().max_batch_bytes,
+                };
+                send(&job, limits, effects);
+                let running = Running {
+                    _work: has_room.then(|| memory.hold(job.broker, job.work_bytes)),
+                    job,
+                    is_unbounded,
+                };
+                self.running.insert(running.job.id, running);
+            }
+        }
+        memory.keep_for_job(wanted);
+    }
+
+    /// Queues the result of a job. Returns the broker whose memory the job has used.
+    pub(super) fn ended(
+        &mut self,
+        Recoded { id, results }: Recoded,
+        partitions: &mut Partitions,
+        memory: &mut Memory,
+        effects: &mut Effects,
+    ) -> Option<BrokerId> {
+        let Running {
+            mut job,
+            is_unbounded,
+            ..
+        } = self.running.remove(&id)?;
+        let (key, broker) = (job.key, job.broker);
+        let lacks_room = matches!(
+            results.last(),
+            Some(Err(RecodeError::Read(RecordsError::TooLarge { .. })))
+        );
+        if lacks_room && !is_unbounded {
+            (job.pool, job.room_bytes) = (Pool::Backlog, None);
+            self.backlog.push_front(job);
+        } else if let Some(partition) = partitions.get_mut(key) {
+            let (entries, failure) = entries(job, results, memory);
+            let is_filling = partition.machine().is_filling();
+            partition
+                .queue_mut()
+                .end_job(id, entries, failure, is_filling);
+            effects.steps(key, [Step::FailIfBlocked, Step::Append]);
+        }
+        Some(broker)
+    }
+}
+
+/// Gives a job to a worker, which stops at the first batch that it cannot encode.
+fn send(job: &Job, limits: RecodeLimits, effects: &mut Effects) {
+    let batches = job.parts.iter().filter_map(|part| match part {
+        Part::Recode(batch, from) => Some((batch.clone(), *from)),
+        Part::Batch(_) | Part::Hole(..) => None,
+    });
+    let (id, pool, batches): (_, _, Vec<_>) = (job.id, job.pool, batches.collect());
+    let work = move || {
+        let mut results = Vec::new();
+        for (batch, from) in batches {
+            results.push(recode(&batch, from, limits));
+            if results.last().is_some_and(Result::is_err) {
+                break;
+            }
+        }
+        results
+    };
+    effects.send(async move {
+        let ended = workers::run(pool, work).await;
+        let results = ended.map(|(results, _)| results).unwrap_or_default();
+        Response::Recoded(Recoded { id, results })
+    });
+}
+
+/// The entries of a job up to the first batch that cannot be encoded, and the reason for that.
+fn entries(
+    job: Job,
+    results: Vec<Result<Vec<Piece>, RecodeError>>,
+    memory: &mut Memory,
+) -> (Vec<Entry>, Option<String>) {
+    let (mut entries, mut results) = (Vec::new(), results.into_iter());
+    let hole = |before: &[Entry], end_offset, epoch| {
+        Entry::Hole(Hole {
+            first_offset: before.last().map_or(job.first_offset, Entry::end_offset),
+            end_offset,
+            epoch,
+            begun: None,
+        })
+    };
+    for part in job.parts {
+        let (end_offset, epoch) = part.end();
+        match part {
+            Part::Batch(batch) => {
+                entries.push(Entry::Batch(Queued::new(batch, Arc::clone(&job.held))))
+            }
+            Part::Hole(..) => entries.push(hole(&entries, end_offset, epoch)),
+            Part::Recode(..) => {
+                let pieces = match results.next() {
+                    Some(Ok(pieces)) => pieces,
+                    Some(Err(error)) => return (entries, Some(unreadable(Some(&error)))),
+                    None => return (entries, Some(unreadable(None))),
+                };
+                for piece in pieces {
+                    let entry = match piece {
+                        Piece::Hole { end_offset } => hole(&entries, end_offset, epoch),
+                        Piece::Batch(batch) => {
+                            let own = memory.hold(job.broker, batch.bytes.len());
+                            Entry::Batch(Queued::new(batch, Arc::new(own.in_place_of(&job.held))))
+                        }
+                    };
+                    entries.push(entry);
+                }
+            }
+        }
+    }
+    (entries, None)
+}
+
+/// The reason why a batch cannot be encoded again, with advice. A worker that has panicked leaves no error.
+fn unreadable(error: Option<&RecodeError>) -> String {
+    let advice = match error {
+        Some(RecodeError::Read(RecordsError::TooLarge { .. })) => {
+            "raise limits.memory, which limits the size of a decompressed batch, and restart the process"
+        }
+        Some(RecodeError::Read(_)) => "is the source log damaged?",
+        Some(RecodeError::Write { .. }) | None => "exclude the topic",
+    };
+    format!(
+        "truemirror must encode a batch again, because the batch lacks offsets or the source broker set its timestamps: {}; {advice}",
+        error.map_or_else(
+            || "the codec panicked".to_owned(),
+            |error| chain(error).to_string()
+        )
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use bytes::Bytes;
+
+    use super::*;
+    use crate::domain::types::{BatchHeader, Codec};
+    use crate::mirror::tests::{Harness, response};
+    use crate::wire::encode::{BatchOptions, encode_raw_batch};
+    use crate::wire::records::Record;
+
+    /// A batch from `base_offset` on, with records of `bytes` at `offsets`.
+    fn batch(base_offset: i64, offsets: &[i64], bytes: usize) -> RawBatch {
+        let record = |offset: &i64| Record {
+            offset: *offset,
+            timestamp: 0,
+            key: None,
+            value: Some(Bytes::from(vec![0; bytes])),
+            headers: Vec::new(),
+        };
+        let records: Vec<_> = offsets.iter().map(record).collect();
+        encode_raw_batch(&records, base_offset, &BatchOptions::plain(Codec::Zstd)).unwrap()
+    }
+
+    /// Takes a response, and returns the result of its job without handling it.
+    fn fetched(
+        harness: &mut Harness,
+        key: PartitionKey,
+        batches: Vec<RawBatch>,
+    ) -> Option<Response> {
+        let end = batches.last().unwrap().header.end_offset();
+        harness.fetched(key, response(end, end, batches));
+        harness.job_result()
+    }
+
+    /// Each entry as the offset behind it and whether it has records.
+    fn shape(harness: &mut Harness, key: PartitionKey) -> Vec<(i64, bool)> {
+        let entries = harness.partition(key).queue().entries();
+        entries
+            .map(|entry| (entry.end_offset(), matches!(entry, Entry::Batch(_))))
+            .collect()
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn responses_keep_their_order_whichever_job_ends_first() {
+        let mut harness = Harness::new();
+        let key = harness.mirroring(10);
+        let first = fetched(&mut harness, key, vec![batch(10, &[10, 12], 1)]).unwrap();
+        assert!(fetched(&mut harness, key, vec![batch(13, &[13], 1)]).is_none());
+        let third = fetched(&mut harness, key, vec![batch(15, &[16], 1)]).unwrap();
+        harness.handle(third);
+        assert_eq!(shape(&mut harness, key), []);
+        assert!(!harness.partition(key).queue().is_empty());
+        harness.handle(first);
+        assert_eq!(
+            shape(&mut harness, key),
+            [
+                (11, true),
+                (12, false),
+                (13, true),
+                (14, true),
+                (16, false),
+                (17, true)
+            ]
+        );
+        assert_eq!(harness.partition(key).queue().reading().offset, 17);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_result_for_a_dropped_queue_is_dropped() {
+        let mut harness = Harness::new();
+        let key = harness.mirroring(10);
+        let old = fetched(&mut harness, key, vec![batch(10, &[11], 1)]).unwrap();
+        harness.partition(key).drop_queue();
+        let new = fetched(&mut harness, key, vec![batch(10, &[12], 1)]).unwrap();
+        harness.handle(old);
+        assert_eq!(shape(&mut harness, key), []);
+        harness.handle(new);
+        assert_eq!(shape(&mut harness, key), [(12, false), (13, true)]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_batch_that_exceeds_its_room_gets_a_second_job() {
+        let mut harness = Harness::new();
+        let key = harness.mirroring(10);
+        let first = fetched(&mut harness, key, vec![batch(10, &[11], 1 << 20)]).unwrap();
+        harness.handle(first);
+        assert_eq!(shape(&mut harness, key), []);
+        let second = harness.job_result().unwrap();
+        harness.handle(second);
+        assert_eq!(shape(&mut harness, key), [(11, false), (12, true)]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn nothing_behind_an_unreadable_batch_is_queued() {
+        let mut harness = Harness::new();
+        let key = harness.mirroring(10);
+        let mut damaged = batch(11, &[12], 1);
+        damaged.header.attributes &= !BatchHeader::CODEC_MASK;
+        let first = fetched(&mut harness, key, vec![batch(10, &[10], 1), damaged]).unwrap();
+        assert!(fetched(&mut harness, key, vec![batch(13, &[13], 1)]).is_none());
+        harness.handle(first);
+        assert_eq!(shape(&mut harness, key), [(11, true)]);
+        let queue = harness.partition(key).queue();
+        assert_eq!((queue.len(), queue.reading().offset), (1, 11));
+        assert_eq!(queue.reading().blocked().unwrap().0, "unfaithful");
+    }
+}
