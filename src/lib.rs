@@ -55,6 +55,7 @@
 //! | A backlog backs off, or does not | `domain/throughput/other_producers.rs` decides; `mirror/append/other_producers.rs` sends the requests |
 //! | An open transaction is held back | `mirror/fetch/transactions.rs` |
 //! | A batch is encoded again | `mirror/fetch/recoder.rs` gives it to `host/workers.rs`; `wire/recode.rs` encodes |
+//! | Compressed batches are joined, or not | `domain/throughput/joining.rs` decides; `mirror/append/join.rs` gives them to workers; `wire/join.rs` and `wire/inflater.rs` do the work |
 //! | A stop finds the source dead | `mirror/stop/source_liveness.rs` |
 //! | A stop writes a control record, or none | `domain/partition/late.rs`; `mirror/ownership.rs` holds back the appends of a former owner |
 //! | A stop copies new partitions first | `domain/failover/additions.rs` |

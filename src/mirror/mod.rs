@@ -427,6 +427,10 @@ impl Mirror {
                 self.fetchers
                     .recoded(job, partitions, &mut self.memory, effects)
             }
+            Response::Joined(job) => {
+                self.appenders
+                    .joined(*job, partitions, &mut self.memory, effects)
+            }
             Response::Produced(produced) => {
                 self.fetchers.wake_for_broker(produced.lane.broker);
                 self.appenders.produced(produced, partitions, cx, effects);

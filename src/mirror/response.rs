@@ -24,6 +24,7 @@ use crate::kafka::readers::Readers;
 use crate::takeover::TakeoverError;
 use crate::verify::PartitionReport;
 use crate::verify::alignment::Alignment;
+use crate::wire::batch::RawBatch;
 use crate::wire::error_code::ErrorCode;
 use crate::wire::recode::{Piece, RecodeError};
 
@@ -45,6 +46,7 @@ pub(crate) enum OthersResponse {
 pub(crate) enum Response {
     Fetched(Box<FetchEnd>),
     Recoded(Recoded),
+    Joined(Box<Joined>),
     Produced(Produced),
     Connected(LaneKey, Result<Connection, ConnectError>),
     /// The round trip of a ping; `None` if the broker did not respond.
@@ -185,6 +187,15 @@ pub(crate) struct Recoded {
     pub(crate) id: u64,
     /// A result for each batch, up to the first error. Empty if the worker panicked.
     pub(crate) results: Vec<Result<Vec<Piece>, RecodeError>>,
+}
+
+/// A worker has joined batches.
+#[derive(Debug)]
+pub(crate) struct Joined {
+    pub(crate) key: PartitionKey,
+    /// The joined batch, and the number of its batches.
+    pub(crate) batch: Option<(RawBatch, usize)>,
+    pub(crate) cpu_time: Duration,
 }
 
 /// A Produce request that has ended.

@@ -2,6 +2,7 @@
 
 pub mod back_off;
 pub mod fetch_sizes;
+pub(crate) mod joining;
 pub mod lag;
 pub(crate) mod other_producers;
 pub mod rate_limit;

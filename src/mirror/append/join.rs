@@ -1,12 +1,22 @@
-//! Joins the queued batches of a partition before they are sent. Must not wait for more of them.
+//! Joins the queued batches of a partition before they are sent: uncompressed batches at once, and compressed batches on a worker. Must not
+//! wait for more of them.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use rustc_hash::FxHashMap;
+
+use super::lane::ProduceLane;
 use crate::domain::append::Span;
 use crate::domain::partition::Gate;
-use crate::domain::types::{BrokerId, Codec};
-use crate::mirror::memory::Memory;
-use crate::mirror::partition::{Partition, Queued};
+use crate::domain::throughput::joining::{Cost, Facts, joins};
+use crate::domain::types::{BatchHeader, BrokerId, Codec};
+use crate::host::workers::{self, Pool};
+use crate::mirror::effects::{Effects, Step};
+use crate::mirror::keys::{LaneKey, PartitionKey};
+use crate::mirror::memory::{Held, Memory};
+use crate::mirror::partition::{Entry, Partition, Partitions, Queued};
+use crate::mirror::response::{Joined, Response};
 use crate::wire::batch::RawBatch;
 use crate::wire::join::join;
 
@@ -17,54 +27,336 @@ const JOINED_BYTES: usize = 1024 * 1024;
 /// The largest uncompressed batch that is joined. The copy of a larger batch costs about as much as the broker saves.
 const COPIED_BYTES: usize = 64 * 1024;
 
-/// The largest batch that is compressed anew with lz4 or snappy. This costs half of the work that the destination's broker saves.
+/// The largest compressed batch that is joined. The cost follows its size, and the broker's gain does not.
 const RECOMPRESSED_BYTES: usize = 8 * 1024;
 
-/// True if a broker saves more work by a joined batch than joining costs. `docs/design.md` has the figures.
+/// The maximum size of the decompressed records of a job.
+const PLAIN_BYTES: usize = 512 * 1024;
+
+/// With less room for decompressed records, a job would join too few batches.
+const FEWEST_PLAIN_BYTES: usize = 64 * 1024;
+
+/// The memory of a job, as a multiple of its decompressed records: the records, their compressed form, and the codec's tables.
+const WORK_FACTOR: usize = 3;
+
+/// The turn of a partition that need not wait for the backlogs of its lane. Other partitions have the number of their response.
+const AT_ONCE: u64 = 0;
+
 fn is_worth_joining(batch: &RawBatch) -> bool {
     match batch.header.codec() {
         Ok(Codec::None) => batch.header.size_bytes <= COPIED_BYTES,
-        Ok(Codec::Lz4 | Codec::Snappy) => batch.header.size_bytes <= RECOMPRESSED_BYTES,
-        Ok(Codec::Gzip | Codec::Zstd) | Err(_) => false,
+        Ok(_) => batch.header.size_bytes <= RECOMPRESSED_BYTES,
+        Err(_) => false,
     }
 }
 
-/// Joins the batch in front of the queue with the batches behind it, and returns the new front. The memory of the joined batch must be
-/// free, because the frames that it was copied from are held until all of their batches are sent.
-pub(super) fn join_next(
-    partition: &mut Partition,
-    memory: &mut Memory,
-    broker: BrokerId,
-    request_bytes: usize,
-) -> Option<Span> {
-    if partition.state().prefix().is_some() || !partition.machine().may_join() {
-        return None;
-    }
-    let limit_bytes = JOINED_BYTES
-        .min(request_bytes)
-        .min(partition.machine().config().max_batch_bytes)
-        .min(memory.free_bytes(broker));
+fn codec_bits(batch: &RawBatch) -> i16 {
+    batch.header.attributes & BatchHeader::CODEC_MASK
+}
+
+/// The batches at the front of the queue that may be joined now.
+fn joinable(partition: &Partition) -> impl Iterator<Item = &RawBatch> {
+    let may_join = partition.state().prefix().is_none() && partition.machine().may_join();
     let end_offset = match partition.bulk().gate() {
         Gate::Bulk { end_offset } => end_offset,
         Gate::Open | Gate::Shut | Gate::Closing { .. } => i64::MAX,
     };
-    let batches = partition
-        .queue()
-        .batches()
-        .take_while(|batch| is_worth_joining(batch) && batch.header.end_offset() <= end_offset);
-    let (batch, count) = join(batches, limit_bytes)?;
-    let held = Arc::new(memory.hold(broker, batch.bytes.len()));
-    let mut joined = Queued::new(batch, held);
+    let codec = front(partition).map(|first| codec_bits(&first.batch));
+    partition.queue().batches().take_while(move |batch| {
+        may_join
+            && is_worth_joining(batch)
+            && Some(codec_bits(batch)) == codec
+            && batch.header.end_offset() <= end_offset
+    })
+}
+
+fn front(partition: &Partition) -> Option<&Queued> {
+    match partition.queue().front()? {
+        Entry::Batch(first) => Some(first),
+        Entry::Hole(_) => None,
+    }
+}
+
+/// Puts a joined batch in the place of its `count` batches.
+fn replace(partition: &mut Partition, (batch, count): (RawBatch, usize), held: Held) {
+    let mut joined = Queued::new(batch, Arc::new(held));
     joined.span.batches = u32::try_from(count).unwrap_or(u32::MAX);
     partition.queue_mut().join(count, joined);
-    partition.queue().next_span()
+}
+
+/// Joins uncompressed batches. The memory of the joined batch must be free, because the frames that it was copied from are held until all
+/// of their batches are sent.
+fn copy(partition: &mut Partition, memory: &mut Memory, broker: BrokerId, request_bytes: usize) {
+    let limit_bytes = JOINED_BYTES
+        .min(request_bytes)
+        .min(partition.machine().config().max_batch_bytes)
+        .min(memory.free_bytes(broker));
+    let joined = join(joinable(partition), limit_bytes);
+    if let Some(joined) = joined {
+        let held = memory.hold(broker, joined.0.bytes.len());
+        replace(partition, joined, held);
+    }
+}
+
+#[derive(Debug)]
+enum Stage {
+    /// The partition waits for a worker.
+    Waiting {
+        lane: LaneKey,
+        turn: u64,
+        request_bytes: usize,
+    },
+    /// A worker joins these batches.
+    Running {
+        broker: BrokerId,
+        batches: Arc<[RawBatch]>,
+        /// The memory of the first batch.
+        origin: Arc<Held>,
+        _work: Held,
+    },
+    /// The next batch is sent as it is.
+    Done,
+}
+
+/// The partitions whose compressed batches are joined. Each has one job at a time.
+#[derive(Debug, Default)]
+pub(super) struct Joiner {
+    stages: FxHashMap<PartitionKey, Stage>,
+    /// The turns and partitions that wait in each lane. No set is empty. An entry is void if the partition's stage differs.
+    waiting: BTreeMap<LaneKey, BTreeSet<(u64, PartitionKey)>>,
+    running: usize,
+    /// The number of destination brokers with a lane, when the last job began.
+    brokers: usize,
+    costs: BTreeMap<i16, Cost>,
+}
+
+impl Joiner {
+    /// The batch that a lane sends next, joined if this pays. `None` if the partition waits for a worker, whose result lists it again.
+    /// `is_backlog` tells that the lane serves the partition among its backlogs.
+    pub(super) fn next(
+        &mut self,
+        partition: &mut Partition,
+        memory: &mut Memory,
+        lane: &ProduceLane,
+        is_backlog: bool,
+        request_bytes: usize,
+    ) -> Option<Span> {
+        let (key, first) = (partition.key(), front(partition)?);
+        let turn = if is_backlog {
+            first.held.serial()
+        } else {
+            AT_ONCE
+        };
+        match self.stages.get(&key) {
+            Some(Stage::Running { .. }) => return None,
+            Some(Stage::Waiting {
+                lane: at,
+                turn: known,
+                ..
+            }) if (*at, *known) == (lane.key(), turn) => return None,
+            Some(Stage::Waiting { .. } | Stage::Done) | None => {}
+        }
+        let is_done = matches!(self.stages.remove(&key), Some(Stage::Done));
+        if first.batch.header.codec() == Ok(Codec::None) {
+            copy(partition, memory, lane.key().broker, request_bytes);
+            return partition.queue().next_span();
+        }
+        if is_done || first.span.batches > 1 || joinable(partition).nth(1).is_none() {
+            return Some(first.span);
+        }
+        let waiting: usize = self.waiting.values().map(BTreeSet::len).sum();
+        let cost = self.costs.get(&codec_bits(&first.batch));
+        let facts = Facts {
+            has_backlog: partition.unfetched() > 0
+                || partition.queue().is_backlog()
+                || first.held.is_backlog(),
+            is_destination_busy: lane.in_flight() > 0,
+            brokers: self.brokers,
+            workers: workers::count(),
+            jobs: self.running.saturating_add(waiting),
+            batch_cost: cost.map(Cost::of_batch).unwrap_or_default(),
+        };
+        if !joins(&facts) {
+            return Some(first.span);
+        }
+        let lane = lane.key();
+        self.waiting.entry(lane).or_default().insert((turn, key));
+        self.stages.insert(
+            key,
+            Stage::Waiting {
+                lane,
+                turn,
+                request_bytes,
+            },
+        );
+        None
+    }
+
+    /// Starts jobs while workers and memory are free, for the oldest response first. Returns the partitions that send their next batch as it
+    /// is instead.
+    pub(super) fn start(
+        &mut self,
+        lanes: &FxHashMap<LaneKey, ProduceLane>,
+        partitions: &Partitions,
+        memory: &mut Memory,
+        effects: &mut Effects,
+    ) -> Vec<PartitionKey> {
+        let mut released = Vec::new();
+        while self.running < workers::count() {
+            let firsts = self.waiting.iter().filter_map(|(lane, waiting)| {
+                let (turn, key) = *waiting.first()?;
+                let state = lanes.get(lane)?;
+                // A result that the lane cannot send yet would only take memory.
+                let is_next = state.oldest_backlog().is_none_or(|oldest| turn < oldest);
+                let frees_memory = self.running > 0 || state.in_flight() > 0;
+                let awaits_memory = turn != AT_ONCE
+                    && frees_memory
+                    && self.plain_bytes(memory, lane.broker).is_none();
+                (is_next && !awaits_memory).then_some((turn, key, *lane))
+            });
+            let Some((turn, key, lane)) = firsts.min() else {
+                break;
+            };
+            self.waiting.entry(lane).or_default().remove(&(turn, key));
+            self.waiting.retain(|_, waiting| !waiting.is_empty());
+            let request_bytes = match self.stages.get(&key) {
+                Some(Stage::Waiting {
+                    lane: at,
+                    turn: known,
+                    request_bytes,
+                }) if (*at, *known) == (lane, turn) => *request_bytes,
+                Some(_) | None => continue,
+            };
+            let Some(partition) = partitions.get(key) else {
+                self.stages.remove(&key);
+                continue;
+            };
+            let stage = self.send(
+                partition,
+                lane.broker,
+                (turn, request_bytes),
+                memory,
+                effects,
+            );
+            if stage.is_some() {
+                self.running = self.running.saturating_add(1);
+                let brokers: BTreeSet<_> = lanes.keys().map(|lane| lane.broker).collect();
+                self.brokers = brokers.len();
+            } else {
+                released.push(key);
+            }
+            self.stages.insert(key, stage.unwrap_or(Stage::Done));
+        }
+        released
+    }
+
+    /// The room for the decompressed records of the next job. Only a single job may take the memory that long polls wait for.
+    fn plain_bytes(&self, memory: &Memory, broker: BrokerId) -> Option<usize> {
+        let kept = if self.running > 0 {
+            memory.poll_bytes()
+        } else {
+            0
+        };
+        let bytes = memory.free_bytes(broker).saturating_sub(kept) / WORK_FACTOR;
+        (bytes >= FEWEST_PLAIN_BYTES).then_some(bytes.min(PLAIN_BYTES))
+    }
+
+    /// Gives the partition's next batches to a worker. `None` without memory, or without two batches.
+    fn send(
+        &self,
+        partition: &Partition,
+        broker: BrokerId,
+        (turn, request_bytes): (u64, usize),
+        memory: &mut Memory,
+        effects: &mut Effects,
+    ) -> Option<Stage> {
+        let limit_bytes = self
+            .plain_bytes(memory, broker)?
+            .min(partition.machine().config().max_batch_bytes);
+        let first = front(partition).filter(|first| first.span.batches == 1)?;
+        let mut bytes = 0_usize;
+        let batches = joinable(partition).take_while(|batch| {
+            bytes = bytes.saturating_add(batch.bytes.len());
+            bytes <= limit_bytes.min(request_bytes)
+        });
+        let batches: Arc<[RawBatch]> = batches.cloned().collect();
+        if batches.len() < 2 {
+            return None;
+        }
+        let pool = if turn == AT_ONCE {
+            Pool::Current
+        } else {
+            Pool::Backlog
+        };
+        let (key, input) = (partition.key(), Arc::clone(&batches));
+        effects.send(async move {
+            let ended = workers::run(pool, move || join(input.iter(), limit_bytes)).await;
+            let (batch, cpu_time) = ended.unwrap_or_default();
+            Response::Joined(Box::new(Joined {
+                key,
+                batch,
+                cpu_time,
+            }))
+        });
+        Some(Stage::Running {
+            broker,
+            batches,
+            origin: Arc::clone(&first.held),
+            _work: memory.hold(broker, limit_bytes.saturating_mul(WORK_FACTOR)),
+        })
+    }
+
+    /// Queues the result of a job, if the queue still begins with the job's batches.
+    pub(super) fn ended(
+        &mut self,
+        joined: Joined,
+        partitions: &mut Partitions,
+        memory: &mut Memory,
+        effects: &mut Effects,
+    ) {
+        let Joined {
+            key,
+            batch,
+            cpu_time,
+        } = joined;
+        self.running = self.running.saturating_sub(1);
+        let (
+            Some(Stage::Running {
+                broker,
+                batches,
+                origin,
+                ..
+            }),
+            Some(partition),
+        ) = (self.stages.remove(&key), partitions.get_mut(key))
+        else {
+            return;
+        };
+        if let Some((batch, count)) = batch {
+            self.costs
+                .entry(codec_bits(&batch))
+                .or_default()
+                .add(cpu_time, count);
+            // Offsets would not do: a queue that was dropped and fetched again may have other records at them.
+            let address = |batch: &RawBatch| batch.bytes.as_ptr();
+            let is_current = joinable(partition)
+                .take(count)
+                .map(address)
+                .eq(batches.iter().take(count).map(address));
+            if is_current {
+                let held = memory.hold(broker, batch.bytes.len()).in_place_of(&origin);
+                replace(partition, (batch, count), held);
+            }
+        }
+        self.stages.insert(key, Stage::Done);
+        effects.step(key, Step::Append);
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::domain::types::LeaderEpoch;
-    use crate::mirror::keys::PartitionKey;
     use crate::mirror::tests::Harness;
     use crate::wire::encode::{BatchOptions, encode_raw_batch};
     use crate::wire::records::Record;
@@ -85,19 +377,79 @@ mod tests {
         harness.queue_batch(key, batch);
     }
 
-    /// Joins what can be joined, and returns the number of the source's batches in front.
+    /// Offers the partition to a busy lane. `meanwhile` happens while a worker has its batches. Returns the number of the source's batches
+    /// in the batch to send.
+    fn join_with(
+        harness: &mut Harness,
+        key: PartitionKey,
+        meanwhile: impl FnOnce(&mut Harness),
+    ) -> u32 {
+        let (mut joiner, at) = (Joiner::default(), harness.lane(key));
+        let mut lanes = FxHashMap::default();
+        lanes
+            .entry(at)
+            .or_insert_with(|| ProduceLane::new(at))
+            .sent(false, 0);
+        let next = |joiner: &mut Joiner, harness: &mut Harness| {
+            let partition = harness.mirror.partitions.get_mut(key).unwrap();
+            let memory = &mut harness.mirror.memory;
+            joiner.next(partition, memory, &lanes[&at], false, usize::MAX)
+        };
+        if let Some(span) = next(&mut joiner, harness) {
+            assert_eq!(harness.partition(key).queue().next_span(), Some(span));
+            return span.batches;
+        }
+        let mirror = &mut harness.mirror;
+        let released = joiner.start(
+            &lanes,
+            &mirror.partitions,
+            &mut mirror.memory,
+            &mut mirror.effects,
+        );
+        if released.is_empty() {
+            assert_eq!(next(&mut joiner, harness), None);
+            let Some(Response::Joined(joined)) = harness.job_result() else {
+                panic!("no job");
+            };
+            meanwhile(harness);
+            let mirror = &mut harness.mirror;
+            joiner.ended(
+                *joined,
+                &mut mirror.partitions,
+                &mut mirror.memory,
+                &mut mirror.effects,
+            );
+        }
+        let span = next(&mut joiner, harness).unwrap();
+        assert_eq!(harness.partition(key).queue().next_span(), Some(span));
+        assert!(joiner.stages.is_empty() && joiner.waiting.is_empty() && joiner.running == 0);
+        span.batches
+    }
+
     fn join(harness: &mut Harness, key: PartitionKey) -> u32 {
-        let partition = harness.mirror.partitions.get_mut(key).unwrap();
-        let span = partition.queue().next_span().unwrap();
-        let joined = join_next(
-            partition,
-            &mut harness.mirror.memory,
-            BrokerId(1),
-            usize::MAX,
-        )
-        .unwrap_or(span);
-        assert_eq!(partition.queue().next_span(), Some(joined));
-        joined.batches
+        join_with(harness, key, |_| {})
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn compressed_batches_go_alone_without_memory_or_after_a_dropped_queue() {
+        let mut harness = Harness::new();
+        let key = harness.mirroring(10);
+        let queue_two = |harness: &mut Harness| {
+            queue(harness, key, Codec::Zstd, 10);
+            queue(harness, key, Codec::Zstd, 10);
+        };
+        queue_two(&mut harness);
+        let free = harness.mirror.memory.free_bytes(BrokerId(1));
+        let others = harness.mirror.memory.hold(BrokerId(1), free);
+        assert_eq!(join(&mut harness, key), 1);
+        drop(others);
+        let fetch_again = |harness: &mut Harness| {
+            harness.partition(key).drop_queue();
+            queue_two(harness);
+        };
+        assert_eq!(join_with(&mut harness, key, fetch_again), 1);
+        assert_eq!(join(&mut harness, key), 2);
+        assert!(harness.mirror.memory.free_bytes(BrokerId(1)) > free);
     }
 
     #[tokio::test(start_paused = true)]
@@ -128,8 +480,10 @@ mod tests {
             (Codec::Lz4, 9_000, 1),
             (Codec::Snappy, 4_000, 2),
             (Codec::Snappy, 9_000, 1),
-            (Codec::Zstd, 10, 1),
-            (Codec::Gzip, 10, 1),
+            (Codec::Zstd, 4_000, 2),
+            (Codec::Zstd, 9_000, 1),
+            (Codec::Gzip, 4_000, 2),
+            (Codec::Gzip, 9_000, 1),
         ] {
             let mut harness = Harness::new();
             let key = harness.mirroring(10);

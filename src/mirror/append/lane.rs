@@ -78,6 +78,11 @@ impl ProduceLane {
         &self.listed
     }
 
+    /// The number of the oldest response whose partition is listed with a backlog.
+    pub(super) fn oldest_backlog(&self) -> Option<u64> {
+        self.behind.first().map(|(serial, _)| *serial)
+    }
+
     pub(super) fn is_empty(&self) -> bool {
         self.listed.is_empty() && self.behind.is_empty()
     }

@@ -19,6 +19,7 @@ use rustc_hash::FxHashMap;
 use tokio::time::Instant;
 
 pub(super) use self::errors::{failed, foreign_writer_read};
+use self::join::Joiner;
 use self::lane::ProduceLane;
 pub(super) use self::leaders::{follow_leaders, give_up_responses, resumed};
 pub(super) use self::markers::Markers;
@@ -31,7 +32,7 @@ use super::keys::LaneKey;
 use super::memory::Memory;
 use super::partition::{Partition, Partitions};
 use super::rate_limit::{RateLimit, SharedPace};
-use super::response::{OthersResponse, Produced};
+use super::response::{Joined, OthersResponse, Produced};
 use crate::config::Acks;
 use crate::domain::append::{AppendMachine, Response};
 use crate::domain::throughput::other_producers::OtherProducers;
@@ -47,6 +48,7 @@ pub(super) struct Appenders {
     due: BTreeSet<LaneKey>,
     rate_limit: RateLimit,
     empties: Empties,
+    joiner: Joiner,
     others: OtherProducers,
 }
 
@@ -60,6 +62,7 @@ impl Appenders {
                 cx.parts.config.append.max_bytes_per_second,
             ),
             empties: Empties::default(),
+            joiner: Joiner::default(),
             others: OtherProducers::default(),
         }
     }
@@ -146,7 +149,15 @@ impl Appenders {
                     }
                 }
                 let request_bytes = self.rate_limit.request_bytes(REQUEST_BYTES);
-                let draft = produce::draft(lane, request_bytes, partitions, memory, cx, effects);
+                let draft = produce::draft(
+                    lane,
+                    &mut self.joiner,
+                    request_bytes,
+                    partitions,
+                    memory,
+                    cx,
+                    effects,
+                );
                 let bytes = draft
                     .normal
                     .send(lane, &connection, Acks::Leader, cx, effects)
@@ -169,6 +180,21 @@ impl Appenders {
                 }
             }
         }
+        let released = self.joiner.start(&self.lanes, partitions, memory, effects);
+        if !released.is_empty() {
+            partitions.each(&released, |partition| self.list(partition, cx));
+            self.send(partitions, memory, cx, effects);
+        }
+    }
+
+    pub(super) fn joined(
+        &mut self,
+        joined: Joined,
+        partitions: &mut Partitions,
+        memory: &mut Memory,
+        effects: &mut Effects,
+    ) {
+        self.joiner.ended(joined, partitions, memory, effects);
     }
 
     pub(super) fn produced(

@@ -7,7 +7,7 @@ use rustc_hash::FxHashMap;
 use tokio::time::Instant;
 use tracing::debug;
 
-use super::join::join_next;
+use super::join::Joiner;
 use super::lane::ProduceLane;
 use crate::config::Acks;
 use crate::domain::append::{self, AppendMachine};
@@ -51,6 +51,7 @@ pub(super) struct Draft {
 /// Takes the next batch of every listed partition that may send a batch.
 pub(super) fn draft(
     lane: &mut ProduceLane,
+    joiner: &mut Joiner,
     request_bytes: usize,
     partitions: &mut Partitions,
     memory: &mut Memory,
@@ -108,14 +109,16 @@ pub(super) fn draft(
                 .next_span()
                 .filter(|span| one.machine().admits(span, now_ms))
         };
-        let Some(span) = admitted(partition) else {
+        if admitted(partition).is_none() {
             continue;
-        };
+        }
         if !partition.may_send(right, now_ms) {
             again.push(key);
             continue;
         }
-        let span = join_next(partition, memory, broker, limit - drafted).unwrap_or(span);
+        let Some(span) = joiner.next(partition, memory, lane, is_backlog, limit - drafted) else {
+            continue;
+        };
         // The first hole waits for the high watermark in any case.
         let replicated = cx.parts.config.append.acks == Acks::All
             || partition.destination().has_holes() && partition.queue().hole_follows();
