@@ -201,7 +201,7 @@
 //! | clap | the command line | lexopt: help by hand |
 //! | comfy-table | tables of `check` and `verify` | tabled: more derive than needed |
 //! | crc32c | checksums of batches, in hardware, 30 GB/s | crc-fast: twice that, for what is never the bottleneck; crc: 0.6 GB/s |
-//! | flate2, lz4_flex, snap, zstd | records of batches that `verify` and alignment compare, and of those that are encoded anew, always through a bound | lz4: C; ruzstd: a seventh of the speed |
+//! | flate2, lz4_flex, snap, zstd | records of batches that `verify` and alignment compare, and of those that are encoded anew, always through a bound; flate2 with zlib-rs | lz4: C; ruzstd: a seventh of the speed; miniz_oxide: slower |
 //! | futures | `FuturesUnordered` as the event loop's list of waits | tokio's JoinSet: a task for each request |
 //! | http-body-util, hyper, hyper-util | a few paths over HTTP/1.1 | axum: 16 crates more for them |
 //! | indexmap, rustc-hash | tables of partitions that are read whole several times a second | `HashMap`: a cache miss for each partition |
