@@ -452,6 +452,7 @@ impl Queue {
                 }
             }
         }
+        self.later.shrink_to_fit();
         self.sample_from(first_offset);
     }
 
