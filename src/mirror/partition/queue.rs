@@ -532,7 +532,18 @@ impl Queue {
             let batches = u64::from(span.batches);
             counted.batches = counted.batches.saturating_add(batches);
         }
+        self.shrink();
         counted
+    }
+
+    /// Frees the room of entries that are gone. Otherwise each partition would keep the room of its longest queue for ever.
+    fn shrink(&mut self) {
+        if self.entries.len() <= self.entries.capacity() / 4 {
+            self.entries.shrink_to_fit();
+        }
+        if self.entries.is_empty() && self.in_flight.is_empty() {
+            self.in_flight.shrink_to_fit();
+        }
     }
 
     /// Removes the offsets below `end_offset` from the hole in front, because they are filled. Returns their number.
@@ -586,6 +597,7 @@ impl Queue {
     fn keep(&mut self, entries: usize, cursor: Option<i64>) {
         self.entries.truncate(entries);
         self.later.clear();
+        self.shrink();
         self.bytes = 0;
         self.flow = Flow::Free;
         if let Some(hole) = self.entries.front() {
@@ -624,6 +636,34 @@ impl Queue {
             if comes_first {
                 self.flow = Flow::Dropped;
             }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::mirror::tests::Harness;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_queue_frees_the_room_of_acknowledged_and_dropped_entries() {
+        for is_dropped in [false, true] {
+            let mut harness = Harness::new();
+            let key = harness.mirroring(0);
+            for end_offset in 1..=100 {
+                harness.queue(key, end_offset);
+            }
+            let queue = harness.partition(key).queue_mut();
+            if is_dropped {
+                queue.clear(Some(0), false);
+            }
+            while let Some(Span { end_offset, .. }) = queue.next_span() {
+                queue.send();
+                queue.acknowledge(end_offset);
+                assert!(queue.entries.capacity() <= 4 * queue.len());
+            }
+            let room = (queue.entries.capacity(), queue.in_flight.capacity());
+            assert_eq!(room, (0, 0));
         }
     }
 }
