@@ -9,6 +9,7 @@ pub(crate) mod failback;
 pub(crate) mod failover;
 pub mod fill;
 pub mod groups;
+pub(crate) mod memory;
 pub(crate) mod names;
 pub mod partition;
 pub(crate) mod records;

@@ -3,6 +3,8 @@
 
 use std::time::Duration;
 
+use bytes::Bytes;
+
 use super::cluster::{Cluster, Lane};
 use super::connect::ConnectError;
 use super::connection::{Connection, RequestError};
@@ -26,6 +28,7 @@ pub struct Fetcher {
     has_no_session: bool,
     /// The pauses of the connection that `take_throttled` has returned.
     throttled: Duration,
+    received_bytes: usize,
 }
 
 /// The part of a response about one partition.
@@ -122,6 +125,12 @@ impl Fetcher {
         total.saturating_sub(std::mem::replace(&mut self.throttled, total))
     }
 
+    /// The bytes of records in the last response, with the batches that the broker has cut off. Its whole batches keep them all in
+    /// memory.
+    pub(crate) fn received_bytes(&self) -> usize {
+        self.received_bytes
+    }
+
     /// The time of the first request on the present connection.
     pub fn round_trip(&self) -> Option<Duration> {
         self.connection.as_ref().map(Connection::round_trip)
@@ -190,8 +199,11 @@ impl Fetcher {
             tracing::debug!(%broker, %code, "fetch session is gone, beginning a new one");
         };
         let mut outcome = FetchOutcome::default();
+        self.received_bytes = 0;
         for topic in response.responses {
             for data in topic.partitions {
+                let received = data.records.as_ref().map_or(0, Bytes::len);
+                self.received_bytes = self.received_bytes.saturating_add(received);
                 // Skip a partition that was not requested.
                 let known =
                     self.session

@@ -6,7 +6,9 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
+use super::entry_bytes;
 use super::request::{Request, may_fetch};
+use crate::domain::memory::Overhead;
 use crate::domain::throughput::fetch_sizes::Distance;
 use crate::kafka::cluster::Lane;
 use crate::kafka::fetcher::{FetchOutcome, Fetcher};
@@ -31,6 +33,8 @@ pub(super) struct Backlog {
     idle: Vec<(Lane, Fetcher)>,
     in_flight: usize,
     distance: Distance,
+    /// Of the last response with batches. Without it, tiny batches would take the memory that is meant for joining them.
+    overhead: Overhead,
     sent_at: Option<Instant>,
     all_sent_at: Option<Instant>,
 }
@@ -77,6 +81,7 @@ impl Backlog {
         let batches = outcome.partitions.iter().flat_map(|one| &one.batches);
         if let Some(largest) = batches.map(|batch| batch.bytes.len()).max() {
             self.distance.answered(outcome.record_bytes, largest, took);
+            self.overhead = Overhead::of(entry_bytes(outcome), outcome.record_bytes);
         }
     }
 
@@ -109,14 +114,16 @@ impl Backlog {
         cx: &Context,
     ) -> Option<Request> {
         let (config, now) = (cx.parts.config.fetch, Instant::now());
-        let requests = self.distance.requests(self.len(), memory_bytes);
+        let record_bytes = self.overhead.records_in(memory_bytes);
+        let requests = self.distance.requests(self.len(), record_bytes);
         let turns = self
             .len()
             .div_ceil(requests.count)
             .clamp(1, PARTITIONS_PER_REQUEST);
         let (max_bytes, partition_bytes) = config.backlog_sizes(requests.bytes, turns);
+        let reserved_bytes = self.overhead.memory_for(max_bytes);
         if self.in_flight >= requests.count
-            || !memory.has_room_for_backlog(key.destination, max_bytes)
+            || !memory.has_room_for_backlog(key.destination, reserved_bytes)
         {
             return None;
         }
@@ -150,6 +157,7 @@ impl Backlog {
         Some(Request {
             members,
             max_bytes,
+            reserved_bytes,
             partition_bytes,
             min_bytes: 1,
             max_wait: config.max_wait,

@@ -22,7 +22,7 @@ use super::context::Context;
 use super::effects::{Effects, Step, Timer};
 use super::keys::{FetcherKey, PartitionKey};
 use super::memory::Memory;
-use super::partition::{Partition, Partitions};
+use super::partition::{Entry, Partition, Partitions};
 use super::rate_limit::{RateLimit, SharedPace};
 use super::response::{FetchEnd, Recoded, Requested};
 use crate::domain::error_chain::chain;
@@ -66,6 +66,14 @@ pub(super) struct Records {
     requested: Vec<Requested>,
     took: Duration,
     outcome: FetchOutcome,
+    /// The bytes that stay in memory until the last batch is acknowledged.
+    frame_bytes: usize,
+}
+
+/// The memory of the queue entries for the batches of a response. An entry is larger than a batch with one short record.
+fn entry_bytes(outcome: &FetchOutcome) -> usize {
+    let batches = outcome.partitions.iter().map(|one| one.batches.len());
+    batches.sum::<usize>().saturating_mul(size_of::<Entry>())
 }
 
 fn next_lane(last: &mut u16) -> Lane {
@@ -263,6 +271,7 @@ impl Fetchers {
         let mut request = Request {
             members: Vec::new(),
             max_bytes,
+            reserved_bytes: max_bytes,
             partition_bytes,
             min_bytes: config.min_bytes,
             max_wait: config.max_wait,
@@ -307,7 +316,7 @@ impl Fetchers {
         state
             .backlog
             .measure(outcome.as_ref().ok(), fetcher.round_trip(), took);
-        let is_poll = lane == state.lane;
+        let (is_poll, received_bytes) = (lane == state.lane, fetcher.received_bytes());
         match is_poll {
             true => state.fetcher = Some(fetcher),
             false => state.backlog.release(lane, fetcher),
@@ -322,6 +331,7 @@ impl Fetchers {
                     is_poll,
                     requested,
                     took,
+                    frame_bytes: received_bytes.max(outcome.record_bytes),
                     outcome,
                 })
             }
@@ -366,15 +376,13 @@ impl Fetchers {
             requested,
             took,
             outcome,
+            frame_bytes,
         } = records;
         let Some(FetcherState { backlog, .. }) = self.all.get_mut(&key) else {
             return;
         };
-        let held = Arc::new(
-            memory
-                .hold(key.destination, outcome.record_bytes)
-                .for_backlog(!is_poll),
-        );
+        let bytes = frame_bytes.saturating_add(entry_bytes(&outcome));
+        let held = Arc::new(memory.hold(key.destination, bytes).for_backlog(!is_poll));
         let mut by_key = requested.clone();
         by_key.sort_unstable_by_key(|one| one.key);
         let mut has_advanced = false;

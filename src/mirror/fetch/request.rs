@@ -25,6 +25,8 @@ pub(super) const RETRY_PAUSE: Duration = Duration::from_millis(200);
 pub(super) struct Request {
     pub(super) members: Vec<PartitionKey>,
     pub(super) max_bytes: usize,
+    /// The memory that is kept free for the response.
+    pub(super) reserved_bytes: usize,
     pub(super) partition_bytes: usize,
     pub(super) min_bytes: i32,
     pub(super) max_wait: Duration,
@@ -86,7 +88,7 @@ impl Request {
             max_bytes: number(self.max_bytes),
             read_committed: key.isolation == Isolation::ReadCommitted,
         };
-        let reserved = memory.hold(key.destination, self.max_bytes);
+        let reserved = memory.hold(key.destination, self.reserved_bytes);
         let (cluster, timeout) = cx.source();
         let timeout = timeout.saturating_add(self.max_wait);
         let contact = Arc::clone(&cx.parts.source_contact);

@@ -245,6 +245,18 @@ async fn a_partition_stays_in_the_backlog_while_it_advances_and_is_behind() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn the_entries_of_a_queue_count_against_the_memory() {
+    let mut harness = Harness::new();
+    let key = harness.mirroring(20);
+    let outcome = with(20, 40);
+    let bytes = outcome.record_bytes + size_of::<crate::mirror::partition::Entry>();
+    harness.fetched(key, outcome);
+    let with_queue = harness.mirror.memory.held_bytes();
+    harness.partition(key).drop_queue();
+    assert_eq!(with_queue - harness.mirror.memory.held_bytes(), bytes);
+}
+
+#[tokio::test(start_paused = true)]
 async fn backlogs_leave_memory_for_long_polls() {
     let mut harness = Harness::new();
     let key = harness.mirroring(10);
