@@ -53,6 +53,7 @@
 //! | Offsets without records are left out, filled in bulk or filled with control records | `domain/fill.rs`; `mirror/partition/fill.rs` finds the stretch ahead |
 //! | The time and disk space that `init`, `check` and `plan` announce | `cli/survey/cost.rs`; `stretches.rs` and `samples.rs` beside it read the clusters |
 //! | A backlog backs off, or does not | `domain/throughput/other_producers.rs` decides; `mirror/append/other_producers.rs` sends the requests |
+//! | The memory of a container | `domain/memory.rs`; `mirror/memory.rs` keeps the records within `limits.memory` |
 //! | An open transaction is held back | `mirror/fetch/transactions.rs` |
 //! | A batch is encoded again | `mirror/fetch/recoder.rs` gives it to `host/workers.rs`; `wire/recode.rs` encodes |
 //! | Compressed batches are joined, or not | `domain/throughput/joining.rs` decides; `mirror/append/join.rs` gives them to workers; `wire/join.rs` and `wire/inflater.rs` do the work |

@@ -1,5 +1,19 @@
 //! The memory that is needed beside the bytes of records. Must not count what is in use: `mirror/memory.rs` does.
 
+/// The program, its threads and its connections.
+const PROCESS_BYTES: usize = 64 << 20;
+
+/// The state, the metadata, the metrics and the status of a partition.
+const PARTITION_BYTES: usize = 12 << 10;
+
+/// The memory to give to the container of a process, for `limits.memory` and the partitions of all mirrors. The limit counts twice: the
+/// allocator keeps freed responses for a moment, and a batch that is encoded again is decompressed beside the limit.
+pub(crate) fn container_bytes(limit_bytes: usize, partitions: usize) -> usize {
+    PROCESS_BYTES
+        .saturating_add(limit_bytes.saturating_mul(2))
+        .saturating_add(partitions.saturating_mul(PARTITION_BYTES))
+}
+
 /// The memory of queue entries, in proportion to the bytes of their batches.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Overhead {
@@ -28,6 +42,20 @@ impl Overhead {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_manual_states_the_rule_for_a_container() {
+        let rule = format!(
+            "{} MiB + {} × `limits.memory` + {} KiB for each partition",
+            container_bytes(0, 0) >> 20,
+            container_bytes(1, 0) - PROCESS_BYTES,
+            (container_bytes(0, 1) - PROCESS_BYTES) >> 10
+        );
+        assert!(
+            include_str!("../../docs/install.md").contains(&rule),
+            "{rule}"
+        );
+    }
 
     #[test]
     fn smaller_batches_leave_less_memory_for_records() {

@@ -96,7 +96,7 @@ serviceAccount:
   name: ""
   annotations: {}
 
-# config.limits.memory (48 MiB) bounds the records in flight. Connections, topics and groups need the rest.
+# The row "memory" of `truemirror check` gives the memory that a pod needs: docs/install.md#memory.
 resources:
   requests:
     cpu: 250m

@@ -9,6 +9,7 @@ mod grants;
 mod group;
 mod groups;
 mod literals;
+mod memory;
 mod ports;
 mod read_only;
 mod report;
@@ -61,17 +62,23 @@ pub async fn check_with(config: &Config, flags: &GrantFlags) -> Findings {
     let mut mirrors: Vec<_> = config.mirrors.iter().enumerate().collect();
     mirrors.sort_by(|(_, one), (_, other)| one.name.cmp(&other.name));
     let (mut taken, mut rows) = (BTreeMap::new(), BTreeMap::new());
-    let mut reached = Vec::new();
+    let (mut reached, mut partitions) = (Vec::new(), Vec::new());
     for (place, mirror) in mirrors {
         let mut report = CheckReport::default();
         let there = destination
             .as_ref()
             .map(|destination| (destination, &states));
         let source = check_mirror(config, mirror, there, &mut taken, &mut report).await;
+        partitions.extend(
+            source
+                .as_ref()
+                .map(|source| memory::partitions(mirror, source)),
+        );
         reached.extend(source.map(|source| (Endpoint::source(config, mirror), source)));
         rows.insert(place, report.rows);
     }
     report.rows.extend(rows.into_values().flatten());
+    memory::check(config, &partitions, &mut report);
     reached.extend(destination.map(|connected| (Endpoint::destination(config), connected)));
     let has_findings = report.rows.iter().any(|row| row.result != Verdict::Ok);
     let scripts = grants::lacking(config, flags, &reached, has_findings).await;
