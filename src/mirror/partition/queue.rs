@@ -541,6 +541,9 @@ impl Queue {
         if self.entries.len() <= self.entries.capacity() / 4 {
             self.entries.shrink_to_fit();
         }
+        if self.later.is_empty() {
+            self.later.shrink_to_fit();
+        }
         if self.entries.is_empty() && self.in_flight.is_empty() {
             self.in_flight.shrink_to_fit();
         }
