@@ -54,6 +54,7 @@
 //! | The time and disk space that `init`, `check` and `plan` announce | `cli/survey/cost.rs`; `stretches.rs` and `samples.rs` beside it read the clusters |
 //! | A backlog backs off, or does not | `domain/throughput/other_producers.rs` decides; `mirror/append/other_producers.rs` sends the requests |
 //! | The memory of a container | `domain/memory.rs`; `mirror/memory.rs` keeps the records within `limits.memory` |
+//! | The memory that a distant source needs | `domain/throughput/memory_need.rs`; `cli/survey/distance.rs` measures the round trip for `check` and `init` |
 //! | An open transaction is held back | `mirror/fetch/transactions.rs` |
 //! | A batch is encoded again | `mirror/fetch/recoder.rs` gives it to `host/workers.rs`; `wire/recode.rs` encodes |
 //! | Compressed batches are joined, or not | `domain/throughput/joining.rs` decides; `mirror/append/join.rs` gives them to workers; `wire/join.rs` and `wire/inflater.rs` do the work |
@@ -79,7 +80,7 @@
 //! | Whose turn it is in a pair of mirrors | `domain/failback/turns.rs`; `coordinator/turns.rs` claims and starts |
 //! | The brokers get a jump or batches with holes from truemirror | `domain/takeover/served_log.rs` decides; `takeover/serve.rs` checks the logs, `takeover/logs.rs` responds |
 //! | The partitions of a killed process go back to their brokers | `takeover/strays.rs` finds them, `takeover/group.rs` takes the steps |
-//! | An existing topic continues | `verify/alignment.rs` |
+//! | An existing topic continues | `verify/alignment.rs`; `bounds.rs` beside it reads the ends of many logs together |
 //! | The records that `on_divergence` would remove, and the rights for every later step | `removal` |
 //! | The write fence of a switch | `sync/write_fence.rs`; `sync/topics/hand_over.rs` takes it over on the way back |
 //! | The configs of the source that another mirror holds | `coordinator/upstream.rs` |

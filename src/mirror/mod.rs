@@ -684,6 +684,7 @@ impl Mirror {
                 .rate_limit_reason()
                 .or_else(|| self.appenders.rate_limit_reason()),
             backing_off: self.appenders.backing_off(),
+            round_trips: self.fetchers.round_trips(),
         }
     }
 }

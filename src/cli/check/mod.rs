@@ -103,6 +103,9 @@ async fn check_mirror(
         there.map(|(connected, _)| connected),
         report,
     );
+    if let Some(need) = survey::distance::measure(config, mirror, &source).await {
+        report.warn("distance", &mirror.name, need.found, need.remedy);
+    }
     if let Some((destination, states)) = there {
         let pair = Pair {
             config,

@@ -4,6 +4,7 @@
 mod arguments;
 mod cluster_input;
 mod copies;
+mod distance;
 mod files;
 mod fill;
 mod missing;
@@ -156,6 +157,7 @@ pub async fn init_with(args: &InitArgs, flags: &InitFlags) -> Result<Option<Conf
     }
     for mirror in &config.mirrors {
         fill::report(&config, mirror).await?;
+        Box::pin(distance::report(&config, mirror)).await?;
     }
     if let Some(from) = &flags.from {
         let from = from.display();

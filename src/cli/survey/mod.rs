@@ -1,6 +1,7 @@
 //! Both clusters of a mirror, as `check`, `plan` and `init` see them. Must not change a cluster, nor print: each command shows what it needs.
 
 pub(super) mod cost;
+pub(super) mod distance;
 mod samples;
 pub(super) mod state;
 mod stretches;

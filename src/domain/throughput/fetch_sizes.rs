@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 /// Bytes in flight for each millisecond of a round trip: enough for 1 GB/s.
-const BYTES_PER_MILLISECOND: usize = 1 << 20;
+pub(super) const BYTES_PER_MILLISECOND: usize = 1 << 20;
 
 /// Bytes in flight from a source nearby.
 const NEARBY_BYTES: usize = 6 << 20;
@@ -57,6 +57,22 @@ impl Distance {
         self.batch_bytes = batch_bytes.max(self.batch_bytes - self.batch_bytes / 8);
     }
 
+    /// The round trip, if it is the reason why `memory_bytes` move no faster. It is not if the link is thin, or if less than half of the
+    /// requests are `in_flight`: the memory is then full of records that wait for the destination.
+    pub(crate) fn limiting_round_trip(
+        &self,
+        partitions: usize,
+        memory_bytes: usize,
+        in_flight: usize,
+    ) -> Option<Duration> {
+        let round_trip = self.round_trip?;
+        let count = self.requests(partitions, memory_bytes).count;
+        let per_millisecond = self.transfer_bytes / millis(TRANSFER.saturating_add(round_trip));
+        let per_round_trip = per_millisecond.saturating_mul(millis(round_trip));
+        let fills_memory = per_round_trip.saturating_mul(count) >= memory_bytes / 4;
+        (fills_memory && in_flight >= count.div_ceil(2)).then_some(round_trip)
+    }
+
     /// The requests for the backlog of some partitions. Together they ask for at most `memory_bytes`.
     pub fn requests(&self, partitions: usize, memory_bytes: usize) -> Requests {
         let round_trip = millis(self.round_trip.unwrap_or_default());
@@ -74,7 +90,7 @@ impl Distance {
     }
 }
 
-fn millis(time: Duration) -> usize {
+pub(super) fn millis(time: Duration) -> usize {
     usize::try_from(time.as_millis()).unwrap_or(usize::MAX)
 }
 
@@ -113,6 +129,23 @@ mod tests {
             distance.answered(4 * MIB, batch, Duration::from_millis(took));
             let found = distance.requests(partitions, memory);
             assert_eq!(found, Requests { count, bytes }, "{case}");
+        }
+    }
+
+    #[test]
+    fn the_round_trip_limits_only_a_wide_link_with_a_quick_destination() {
+        // time of 8 MiB in ms, partitions, requests in flight
+        for (case, took, partitions, in_flight, limits) in [
+            ("wide link", 180, 4, 4, true),
+            ("thin link", 4_000, 4, 4, false),
+            ("slow destination", 180, 4, 1, false),
+            ("no backlog", 180, 0, 0, false),
+        ] {
+            let (mut distance, round_trip) = (Distance::default(), Duration::from_millis(100));
+            distance.measured(round_trip);
+            distance.answered(8 * MIB, KIB, Duration::from_millis(took));
+            let found = distance.limiting_round_trip(partitions, 39 * MIB, in_flight);
+            assert_eq!(found, limits.then_some(round_trip), "{case}");
         }
     }
 

@@ -35,6 +35,8 @@ pub(super) struct Backlog {
     distance: Distance,
     /// Of the last response with batches. Without it, tiny batches would take the memory that is meant for joining them.
     overhead: Overhead,
+    /// The bytes that all requests together could have, at the last request.
+    memory_bytes: usize,
     sent_at: Option<Instant>,
     all_sent_at: Option<Instant>,
 }
@@ -54,6 +56,11 @@ impl Backlog {
 
     pub(super) fn sent_at(&self) -> Option<Instant> {
         self.sent_at
+    }
+
+    /// The round trip to the source, if more memory would make this backlog faster.
+    pub(super) fn limiting_round_trip(&self) -> Option<Duration> {
+        (self.distance).limiting_round_trip(self.len(), self.memory_bytes, self.in_flight)
     }
 
     pub(super) fn take_idle(&mut self) -> Option<(Lane, Fetcher)> {
@@ -152,6 +159,7 @@ impl Backlog {
         if names_all {
             self.all_sent_at = Some(now);
         }
+        self.memory_bytes = record_bytes;
         self.sent_at = Some(now);
         self.in_flight = self.in_flight.saturating_add(1);
         Some(Request {

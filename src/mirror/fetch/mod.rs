@@ -183,6 +183,13 @@ impl Fetchers {
         self.rate_limit.reason()
     }
 
+    /// The fetchers whose backlog waits mostly for the way to the source, with their round trips.
+    pub(super) fn round_trips(&self) -> BTreeMap<FetcherKey, Duration> {
+        let all = self.all.iter();
+        all.filter_map(|(key, state)| Some((*key, state.backlog.limiting_round_trip()?)))
+            .collect()
+    }
+
     /// True if the source has records of the partition ready, and the partition waits for its turn.
     pub(super) fn is_in_backlog(&self, partition: &Partition) -> bool {
         let state = partition

@@ -1,7 +1,8 @@
 //! The status of one partition, with the reason why it waits. Must not change the partition.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::{Duration, UNIX_EPOCH};
 
 use tokio::time::Instant;
@@ -12,17 +13,18 @@ use crate::domain::fill::progress;
 use crate::domain::partition::{Failure, Gate, State};
 use crate::domain::state_topic::state::PartitionState;
 use crate::domain::status::PartitionStatus;
+use crate::domain::throughput::memory_need::memory_need;
 use crate::domain::topics::read_only::LIFTING;
 use crate::kafka::tools::quoted;
 use crate::mirror::context::Context;
-use crate::mirror::keys::LaneKey;
+use crate::mirror::keys::{FetcherKey, LaneKey};
 use crate::mirror::partition::Partition;
 use crate::wire::error_code::ErrorCode;
 
 /// From this width on, the progress of a hole is shown, because filling takes a while.
 const WIDE: i64 = 10_000;
 
-/// A shorter lag needs no word about the back-off.
+/// A shorter lag needs no word about the back-off or the memory.
 const EXPLAINED_LAG: Duration = Duration::from_secs(60);
 
 /// The limits that slow the mirror down now.
@@ -31,6 +33,8 @@ pub(crate) struct Limits {
     /// The reason of a lag, if `max_bytes_per_second` holds requests back.
     pub(crate) rate: Option<String>,
     pub(crate) backing_off: BTreeSet<LaneKey>,
+    /// The round trips that limit backlogs.
+    pub(crate) round_trips: BTreeMap<FetcherKey, Duration>,
 }
 
 pub(super) fn source_servers(cx: &Context) -> Vec<String> {
@@ -192,9 +196,29 @@ fn remark(partition: &Partition, limits: &Limits, now: Instant, cx: &Context) ->
             .map(behind_stop)
     })
     .or_else(|| {
-        lags.then(|| limits.rate.clone().or_else(back_off))
+        let distance = || distant_source(partition, limits, now, cx);
+        lags.then(|| limits.rate.clone().or_else(back_off).or_else(distance))
             .flatten()
     })
+}
+
+/// `limits.memory` is too small for the round trip to the source.
+fn distant_source(
+    partition: &Partition,
+    limits: &Limits,
+    now: Instant,
+    cx: &Context,
+) -> Option<String> {
+    let round_trip = limits.round_trips.get(&partition.source().fetcher()?)?;
+    if !partition.is_copied() || partition.lag(now) <= EXPLAINED_LAG {
+        return None;
+    }
+    // A mirror has only its share. The gauge has the limit of the process.
+    let share_bytes = cx.parts.memory_bytes.load(Ordering::Relaxed).max(1);
+    let limit_bytes = usize::try_from(cx.parts.metrics.memory_limit_bytes.get()).unwrap_or(0);
+    let limit_bytes = limit_bytes.max(share_bytes);
+    let need = memory_need(*round_trip, limit_bytes, limit_bytes / share_bytes)?;
+    Some(format!("{}; {}", need.found, need.remedy))
 }
 
 /// The first thing that stops a record on its way, for a partition that stands still.

@@ -1,6 +1,7 @@
 //! The command line and the configuration file.
 
 mod config_file;
+mod distance;
 mod grants;
 mod init;
 mod operator;
