@@ -173,6 +173,9 @@ struct TopicReconciler {
     others: BTreeMap<BrokerId, Vec<TopicPartition>>,
     /// Every topic was listed once: the assignment of partitions may rely on `sets`.
     known: bool,
+    /// Until this time, prepared and held topics wait to be published together. Publishing reads all topics.
+    publish_at: Instant,
+    has_unpublished: bool,
 }
 
 impl TopicReconciler {
@@ -224,6 +227,8 @@ impl TopicReconciler {
             running: FuturesUnordered::new(),
             others: BTreeMap::new(),
             known: false,
+            publish_at: Instant::now(),
+            has_unpublished: false,
         }
     }
 
@@ -248,6 +253,7 @@ impl TopicReconciler {
                 () = sleep_until(round.unwrap_or_else(Instant::now)), if round.is_some() => self.start_round(),
                 Ok(()) = states.changed(), if check.is_none() => self.schedule.check_after(CHECK_PAUSE),
                 () = sleep_until(check.unwrap_or_else(Instant::now)), if check.is_some() => self.check_states(),
+                () = sleep_until(self.publish_at), if self.has_unpublished => self.publish(),
                 // Earlier rounds could do nothing.
                 () = model.until_loaded(), if !is_read => {
                     is_read = true;
@@ -333,6 +339,10 @@ impl TopicReconciler {
     }
 
     fn handle(&mut self, event: Event) -> Result<(), TopicsError> {
+        let may_wait = matches!(
+            event,
+            Event::StepEnded(_, StepResult::Prepared(_, Ok(_)) | StepResult::Held(Ok(_)))
+        );
         match event {
             Event::Listed(source, destination) => self.on_listings(&source, &destination)?,
             Event::StepEnded(name, result) => {
@@ -384,7 +394,11 @@ impl TopicReconciler {
                 self.effects.push(source_states::next_change(changes));
             }
         }
-        self.publish();
+        if may_wait && Instant::now() < self.publish_at {
+            self.has_unpublished = true;
+        } else {
+            self.publish();
+        }
         Ok(())
     }
 
@@ -594,8 +608,8 @@ impl TopicReconciler {
     }
 
     /// Publishes the topics to the data path and the sync jobs, if something has changed.
-    fn publish(&self) {
-        let context = &self.context;
+    fn publish(&mut self) {
+        let (context, begun) = (&self.context, Instant::now());
         let topics = self.topics.iter().filter_map(|(name, topic)| {
             // A topic that waits to be created has no work yet. A refused topic is published, so that operators see why.
             if !topic.is_ready() && !matches!(topic.entry().gate, TopicGate::Failed { .. }) {
@@ -624,6 +638,8 @@ impl TopicReconciler {
             self.sets.send_replace(Arc::new(set));
             self.set_metadata_topics();
         }
+        self.has_unpublished = false;
+        self.publish_at = Instant::now() + begun.elapsed() * 10;
     }
 
     /// Limits the metadata of both clusters to the mirror's topics. A listing brings all topics.
