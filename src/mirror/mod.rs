@@ -208,7 +208,8 @@ impl Mirror {
                     }
                     Err(_) => self.cx.is_ending = true,
                 },
-                Ok(()) = self.changes.destination_leaders.changed() => self.follow_destination_leaders(),
+                // Each created topic changes the leaders too.
+                Ok(()) = self.changes.destination_leaders.changed(), if topics_at <= Instant::now() => self.follow_destination_leaders(),
                 Ok(()) = self.changes.source_leaders.changed() => self.follow_source_leaders(),
                 Ok(()) = self.changes.membership.changed() => self.assign(),
                 Ok(()) = self.changes.states.changed(), if !self.state_reader.has_timer() => self.state_reader.schedule(&mut self.effects),
