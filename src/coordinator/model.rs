@@ -327,6 +327,15 @@ impl ReadModel {
             .collect()
     }
 
+    /// True if the mirror has topics, and all of them are stopped.
+    pub(crate) fn are_all_stopped(&self, mirror: &Arc<str>) -> bool {
+        let shards = self.read();
+        let all = shards.iter();
+        let all = all.flat_map(|followed| followed.shown().topics_of(mirror));
+        let mut stopped = all.map(|(_, topic)| topic.desired == DesiredState::Stopped);
+        stopped.next() == Some(true) && stopped.all(|is_stopped| is_stopped)
+    }
+
     /// True if the mirror does not begin with this new topic: `stop --all` has stopped its topics, and the pattern of such a topic selects
     /// the new topic too. A topic with a pattern of its own is the next part of a migration.
     pub(crate) fn holds_back(

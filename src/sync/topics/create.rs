@@ -10,7 +10,6 @@ use super::describe::{
     at_destination, at_source, count, describe, source_configs, wait_for_leaders,
 };
 use super::events::Ready;
-use super::failed_over::are_all_stopped;
 use super::own_configs;
 use super::step_error::{StepError, refused};
 use crate::domain::state_topic::values::TopicValue;
@@ -91,7 +90,7 @@ pub(super) async fn create(
     let known = context.read_record(topic).await?;
     let is_new = known.is_none();
     // The listing can be older than a topic that clients have created since the failover. The next round leaves this topic to them.
-    let is_failed_over = is_new && are_all_stopped(&context.records());
+    let is_failed_over = is_new && context.states.model().are_all_stopped(&context.mirror);
     let created_by_clients =
         || StepError::Waiting("the destination has got the topic since the last listing".into());
     if is_failed_over && at_destination(context, topic).await?.is_some() {

@@ -1,7 +1,7 @@
 //! Keeps a mirror away from the topics and partitions that clients create at the destination after a failover. The old source can return
 //! with topics of the same names, or with topics that the mirror has missed. Must not send a request to a cluster.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use tracing::warn;
@@ -9,15 +9,7 @@ use tracing::warn;
 use super::context::Context;
 use super::events::{Effect, Effects, Event};
 use super::selection::Selection;
-use crate::domain::state_topic::state::DesiredState;
-use crate::domain::state_topic::values::TopicValue;
 use crate::domain::topics::drill::is_own_canary;
-
-/// True if the mirror has topics, and all of them are stopped.
-pub(super) fn are_all_stopped(topics: &BTreeMap<Arc<str>, TopicValue>) -> bool {
-    let is_stopped = |topic: &TopicValue| topic.desired == DesiredState::Stopped;
-    !topics.is_empty() && topics.values().all(is_stopped)
-}
 
 /// The stopped topics of a mirror.
 #[derive(Debug, Default)]
@@ -33,15 +25,15 @@ pub(super) struct FailedOver {
 impl FailedOver {
     /// Finds the topics whose stop is complete. True if they have changed.
     pub(super) fn update(&mut self, context: &Context) -> bool {
-        let mut topics = context.records();
         let outlasts = context
             .pairing
             .as_ref()
             .is_some_and(|one| one.outlasts_failover());
-        self.all_stopped = !outlasts && are_all_stopped(&topics);
+        self.all_stopped = !outlasts && context.states.model().are_all_stopped(&context.mirror);
         if !self.all_stopped {
             self.logged.clear();
         }
+        let mut topics = context.records();
         topics.retain(|_, topic| !topic.is_unfinished());
         let before = std::mem::replace(&mut self.released, topics.into_keys().collect());
         before != self.released
