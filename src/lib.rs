@@ -11,6 +11,7 @@
 //! 1. A fetcher (`mirror/fetch`) sends one request to a source broker for all partitions that one destination broker leads. The response has
 //!    raw batches up to the last stable offset. Partitions that are behind have requests of their own (`mirror/fetch/backlog.rs`).
 //! 2. [`domain::plan`] compares the batches of a partition with the next offset to fetch: append the batch, encode it again, or fill a hole.
+//!    Workers encode batches again (`mirror/fetch/recoder.rs`).
 //! 3. The queue of the partition (`mirror/partition/queue.rs`) holds batches and holes. `limits.memory` bounds it.
 //! 4. [`domain::append`] decides the next request: a batch with the next sequence, control records for a hole, or a read of the
 //!    destination's log first.
@@ -51,7 +52,12 @@
 //! |---|---|
 //! | Offsets without records are left out, filled in bulk or filled with control records | `domain/fill.rs`; `mirror/partition/fill.rs` finds the stretch ahead |
 //! | The time and disk space that `init`, `check` and `plan` announce | `cli/survey/cost.rs`; `stretches.rs` and `samples.rs` beside it read the clusters |
+//! | A backlog backs off, or does not | `domain/throughput/other_producers.rs` decides; `mirror/append/other_producers.rs` sends the requests |
+//! | The memory of a container | `domain/memory.rs`; `mirror/memory.rs` keeps the records within `limits.memory` |
+//! | The memory that a distant source needs | `domain/throughput/memory_need.rs`; `cli/survey/distance.rs` measures the round trip for `check` and `init` |
 //! | An open transaction is held back | `mirror/fetch/transactions.rs` |
+//! | A batch is encoded again | `mirror/fetch/recoder.rs` gives it to `host/workers.rs`; `wire/recode.rs` encodes |
+//! | Compressed batches are joined, or not | `domain/throughput/joining.rs` decides; `mirror/append/join.rs` gives them to workers; `wire/join.rs` and `wire/inflater.rs` do the work |
 //! | A stop finds the source dead | `mirror/stop/source_liveness.rs` |
 //! | A stop writes a control record, or none | `domain/partition/late.rs`; `mirror/ownership.rs` holds back the appends of a former owner |
 //! | A stop copies new partitions first | `domain/failover/additions.rs` |
@@ -68,12 +74,13 @@
 //! | The rights that a configuration needs | `cli/check/grants/needed.rs`; `kafka/tools.rs` writes the commands of Kafka's tools |
 //! | A new SASL login | `kafka/login`; its messages go into `wire/sasl`, its keys into `config/security.rs` |
 //! | The tokens of Amazon MSK and Google | `kafka/login/cloud`; only `environment.rs` has the clouds' addresses, and a build for unit tests has none |
+//! | The sizes of reads and writes with TLS | `kafka/read_ahead.rs`, `kafka/dial.rs` |
 //! | A key of `client.properties` | `config/client_properties.rs`; `security/store.rs` opens JKS and PKCS12 |
 //! | The writer of each offset, and the end of an earlier mirror | `domain/failback/history.rs`; `coordinator/earlier.rs` reads both state topics |
 //! | Whose turn it is in a pair of mirrors | `domain/failback/turns.rs`; `coordinator/turns.rs` claims and starts |
 //! | The brokers get a jump or batches with holes from truemirror | `domain/takeover/served_log.rs` decides; `takeover/serve.rs` checks the logs, `takeover/logs.rs` responds |
 //! | The partitions of a killed process go back to their brokers | `takeover/strays.rs` finds them, `takeover/group.rs` takes the steps |
-//! | An existing topic continues | `verify/alignment.rs` |
+//! | An existing topic continues | `verify/alignment.rs`; `bounds.rs` beside it reads the ends of many logs together |
 //! | The records that `on_divergence` would remove, and the rights for every later step | `removal` |
 //! | The write fence of a switch | `sync/write_fence.rs`; `sync/topics/hand_over.rs` takes it over on the way back |
 //! | The configs of the source that another mirror holds | `coordinator/upstream.rs` |
@@ -111,7 +118,7 @@
 //! | [`wire`] | bytes to values and back | [`domain`] |
 //! | [`config`] | TOML to checked values, every default | [`domain`] |
 //! | [`metrics`] | all metrics | [`domain`] |
-//! | `host` | ports, clocks, random numbers and standard streams, which a simulation replaces; every module but [`domain`] and [`wire`] may import it | nothing |
+//! | `host` | ports, clocks, random numbers, workers and standard streams, which a simulation replaces; every module but [`domain`] and [`wire`] may import it | nothing |
 //! | [`domain`] | decisions; std and thiserror only | nothing |
 //!
 //! # Glossary
@@ -196,7 +203,7 @@
 //! | clap | the command line | lexopt: help by hand |
 //! | comfy-table | tables of `check` and `verify` | tabled: more derive than needed |
 //! | crc32c | checksums of batches, in hardware, 30 GB/s | crc-fast: twice that, for what is never the bottleneck; crc: 0.6 GB/s |
-//! | flate2, lz4_flex, snap, zstd | records of batches that `verify` and alignment compare, and of those that are encoded anew, always through a bound | lz4: C; ruzstd: a seventh of the speed |
+//! | flate2, lz4_flex, snap, zstd | records of batches that `verify` and alignment compare, and of those that are encoded anew, always through a bound; flate2 with zlib-rs | lz4: C; ruzstd: a seventh of the speed; miniz_oxide: slower |
 //! | futures | `FuturesUnordered` as the event loop's list of waits | tokio's JoinSet: a task for each request |
 //! | http-body-util, hyper, hyper-util | a few paths over HTTP/1.1 | axum: 16 crates more for them |
 //! | indexmap, rustc-hash | tables of partitions that are read whole several times a second | `HashMap`: a cache miss for each partition |

@@ -157,6 +157,12 @@ impl ReadModel {
         !shards.is_empty() && shards.iter().all(|followed| followed.caught_up)
     }
 
+    /// Returns when the model [is loaded](Self::is_loaded). Cancel safe.
+    pub(crate) async fn until_loaded(&self) {
+        let mut changes = self.watch();
+        while !self.is_loaded() && changes.changed().await.is_ok() {}
+    }
+
     /// State partitions whose high watermark the reader has not reached yet.
     pub fn unread(&self) -> Vec<i32> {
         let shards = self.read();
@@ -319,6 +325,15 @@ impl ReadModel {
         topics
             .map(|(topic, value)| (Arc::clone(topic), value.clone()))
             .collect()
+    }
+
+    /// True if the mirror has topics, and all of them are stopped.
+    pub(crate) fn are_all_stopped(&self, mirror: &Arc<str>) -> bool {
+        let shards = self.read();
+        let all = shards.iter();
+        let all = all.flat_map(|followed| followed.shown().topics_of(mirror));
+        let mut stopped = all.map(|(_, topic)| topic.desired == DesiredState::Stopped);
+        stopped.next() == Some(true) && stopped.all(|is_stopped| is_stopped)
     }
 
     /// True if the mirror does not begin with this new topic: `stop --all` has stopped its topics, and the pattern of such a topic selects

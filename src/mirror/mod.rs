@@ -7,7 +7,8 @@
 //!
 //! One task for each mirror owns all of its partitions. It never waits for a single broker: each request is a future, and its response is
 //! an event of the task. So a slow broker delays only its own partitions, and no partition needs a lock. The tasks of the connections move
-//! the bytes. For each batch, this task reads a header, computes two checksums and moves a few pointers.
+//! the bytes. For each batch, this task reads a header, computes two checksums and moves a few pointers. Workers
+//! (`host::workers`) decompress and compress.
 //!
 //! Each part owns its state, gets the partitions as an argument, and adds its requests, timers and steps to `Effects`. No part calls
 //! another part: this file routes.
@@ -38,6 +39,7 @@ mod stop;
 mod tests;
 mod turns;
 
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -161,6 +163,9 @@ impl Mirror {
     async fn run(&mut self) {
         let (stop, mut ended_at, mut topics_at) =
             (self.cx.parts.stop.clone(), None, Instant::now());
+        // Both stay registered from one response to the next.
+        let mut stopped = pin!(stop.cancelled());
+        let mut timer = pin!(sleep_until(topics_at));
         loop {
             self.work();
             if self.cx.is_ending {
@@ -180,9 +185,12 @@ impl Mirror {
                 .effects
                 .next_timer_at()
                 .unwrap_or_else(|| Instant::now() + TICK);
+            if timer.deadline() != wake_at {
+                timer.as_mut().reset(wake_at);
+            }
             tokio::select! {
                 biased;
-                () = stop.cancelled(), if !self.cx.is_ending => self.cx.is_ending = true,
+                () = &mut stopped, if !self.cx.is_ending => self.cx.is_ending = true,
                 Some(response) = self.effects.next_response() => {
                     self.handle(response);
                     // More responses may be there already. One round of sending then serves them all.
@@ -200,11 +208,12 @@ impl Mirror {
                     }
                     Err(_) => self.cx.is_ending = true,
                 },
-                Ok(()) = self.changes.destination_leaders.changed() => self.follow_destination_leaders(),
+                // Each created topic changes the leaders too.
+                Ok(()) = self.changes.destination_leaders.changed(), if topics_at <= Instant::now() => self.follow_destination_leaders(),
                 Ok(()) = self.changes.source_leaders.changed() => self.follow_source_leaders(),
                 Ok(()) = self.changes.membership.changed() => self.assign(),
                 Ok(()) = self.changes.states.changed(), if !self.state_reader.has_timer() => self.state_reader.schedule(&mut self.effects),
-                () = sleep_until(wake_at) => self.fire_timers(),
+                () = &mut timer => self.fire_timers(),
             }
         }
         self.reporter.report_memory(0, &self.cx);
@@ -410,16 +419,18 @@ impl Mirror {
             Response::Fetched(end) => {
                 if let Some(records) = self.fetchers.ended(*end, partitions, cx, effects) {
                     self.take_steps();
-                    let Self {
-                        cx,
-                        effects,
-                        partitions,
-                        memory,
-                        ..
-                    } = self;
+                    let (partitions, memory) = (&mut self.partitions, &mut self.memory);
                     self.fetchers
-                        .queue(records, partitions, memory, cx, effects);
+                        .queue(records, partitions, memory, &self.cx, &mut self.effects);
                 }
+            }
+            Response::Recoded(job) => {
+                self.fetchers
+                    .recoded(job, partitions, &mut self.memory, effects)
+            }
+            Response::Joined(job) => {
+                self.appenders
+                    .joined(*job, partitions, &mut self.memory, effects)
             }
             Response::Produced(produced) => {
                 self.fetchers.wake_for_broker(produced.lane.broker);
@@ -429,7 +440,7 @@ impl Mirror {
                 .appenders
                 .connected(lane, connection, partitions, cx, effects),
             Response::Pinged(lane, took) => self.appenders.pinged(lane, took),
-            Response::OtherEnds(lane, sum) => self.appenders.other_ends_read(lane, sum, cx),
+            Response::Others(response) => self.appenders.looked(response, cx),
             Response::LogEnds(ends) => {
                 for (tag, end) in ends {
                     let partition = self.partitions.get_mut(tag.key);
@@ -674,6 +685,7 @@ impl Mirror {
                 .rate_limit_reason()
                 .or_else(|| self.appenders.rate_limit_reason()),
             backing_off: self.appenders.backing_off(),
+            round_trips: self.fetchers.round_trips(),
         }
     }
 }

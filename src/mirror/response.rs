@@ -24,17 +24,34 @@ use crate::kafka::readers::Readers;
 use crate::takeover::TakeoverError;
 use crate::verify::PartitionReport;
 use crate::verify::alignment::Alignment;
+use crate::wire::batch::RawBatch;
 use crate::wire::error_code::ErrorCode;
+use crate::wire::recode::{Piece, RecodeError};
+
+/// The end of a look for other producers at the destination.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum OthersResponse {
+    /// Whether the principal may describe all topics; `None` without a response.
+    SeesAllTopics(Option<bool>),
+    /// The sum of the ends of a leader's partitions that no mirror writes.
+    Ends {
+        leader: BrokerId,
+        sum: i64,
+        /// The sum covers all of these partitions.
+        is_complete: bool,
+    },
+}
 
 /// The end of a request.
 pub(crate) enum Response {
     Fetched(Box<FetchEnd>),
+    Recoded(Recoded),
+    Joined(Box<Joined>),
     Produced(Produced),
     Connected(LaneKey, Result<Connection, ConnectError>),
     /// The round trip of a ping; `None` if the broker did not respond.
     Pinged(LaneKey, Option<Duration>),
-    /// The sum of the ends of the broker's partitions that no mirror writes.
-    OtherEnds(LaneKey, i64),
+    Others(OthersResponse),
     LogEnds(Vec<(Tag, Option<EndRead>)>),
     Watermarks(BrokerId, Vec<(Tag, i64)>),
     Filled(MarkerLane, Vec<(Tag, FillResponse)>),
@@ -162,6 +179,23 @@ pub(crate) struct FetchEnd {
     pub(crate) requested: Vec<Requested>,
     pub(crate) took: Duration,
     pub(crate) outcome: Result<FetchOutcome, FetchError>,
+}
+
+/// A worker has encoded batches again.
+#[derive(Debug)]
+pub(crate) struct Recoded {
+    pub(crate) id: u64,
+    /// A result for each batch, up to the first error. Empty if the worker panicked.
+    pub(crate) results: Vec<Result<Vec<Piece>, RecodeError>>,
+}
+
+/// A worker has joined batches.
+#[derive(Debug)]
+pub(crate) struct Joined {
+    pub(crate) key: PartitionKey,
+    /// The joined batch, and the number of its batches.
+    pub(crate) batch: Option<(RawBatch, usize)>,
+    pub(crate) cpu_time: Duration,
 }
 
 /// A Produce request that has ended.

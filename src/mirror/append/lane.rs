@@ -78,6 +78,11 @@ impl ProduceLane {
         &self.listed
     }
 
+    /// The number of the oldest response whose partition is listed with a backlog.
+    pub(super) fn oldest_backlog(&self) -> Option<u64> {
+        self.behind.first().map(|(serial, _)| *serial)
+    }
+
     pub(super) fn is_empty(&self) -> bool {
         self.listed.is_empty() && self.behind.is_empty()
     }
@@ -156,12 +161,11 @@ impl ProduceLane {
         self.back_off.sent(backlog_bytes);
     }
 
-    pub(super) fn ended(&mut self, produced: &Produced, cx: &Context, effects: &mut Effects) {
+    pub(super) fn ended(&mut self, produced: &Produced) {
         self.in_flight = self.in_flight.saturating_sub(1);
         self.replicating = self
             .replicating
             .saturating_sub(usize::from(produced.acks_all));
-        self.back_off.ended(produced, cx, effects);
         self.notice_loss();
     }
 

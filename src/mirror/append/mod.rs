@@ -8,6 +8,7 @@ mod join;
 mod lane;
 mod leaders;
 mod markers;
+mod other_producers;
 mod produce;
 mod reads;
 
@@ -18,6 +19,7 @@ use rustc_hash::FxHashMap;
 use tokio::time::Instant;
 
 pub(super) use self::errors::{failed, foreign_writer_read};
+use self::join::Joiner;
 use self::lane::ProduceLane;
 pub(super) use self::leaders::{follow_leaders, give_up_responses, resumed};
 pub(super) use self::markers::Markers;
@@ -30,9 +32,10 @@ use super::keys::LaneKey;
 use super::memory::Memory;
 use super::partition::{Partition, Partitions};
 use super::rate_limit::{RateLimit, SharedPace};
-use super::response::Produced;
+use super::response::{Joined, OthersResponse, Produced};
 use crate::config::Acks;
 use crate::domain::append::{AppendMachine, Response};
+use crate::domain::throughput::other_producers::OtherProducers;
 use crate::kafka::cluster::Side;
 use crate::kafka::connect::ConnectError;
 use crate::kafka::connection::Connection;
@@ -45,6 +48,8 @@ pub(super) struct Appenders {
     due: BTreeSet<LaneKey>,
     rate_limit: RateLimit,
     empties: Empties,
+    joiner: Joiner,
+    others: OtherProducers,
 }
 
 impl Appenders {
@@ -57,6 +62,8 @@ impl Appenders {
                 cx.parts.config.append.max_bytes_per_second,
             ),
             empties: Empties::default(),
+            joiner: Joiner::default(),
+            others: OtherProducers::default(),
         }
     }
 
@@ -142,7 +149,15 @@ impl Appenders {
                     }
                 }
                 let request_bytes = self.rate_limit.request_bytes(REQUEST_BYTES);
-                let draft = produce::draft(lane, request_bytes, partitions, memory, cx, effects);
+                let draft = produce::draft(
+                    lane,
+                    &mut self.joiner,
+                    request_bytes,
+                    partitions,
+                    memory,
+                    cx,
+                    effects,
+                );
                 let bytes = draft
                     .normal
                     .send(lane, &connection, Acks::Leader, cx, effects)
@@ -165,6 +180,21 @@ impl Appenders {
                 }
             }
         }
+        let released = self.joiner.start(&self.lanes, partitions, memory, effects);
+        if !released.is_empty() {
+            partitions.each(&released, |partition| self.list(partition, cx));
+            self.send(partitions, memory, cx, effects);
+        }
+    }
+
+    pub(super) fn joined(
+        &mut self,
+        joined: Joined,
+        partitions: &mut Partitions,
+        memory: &mut Memory,
+        effects: &mut Effects,
+    ) {
+        self.joiner.ended(joined, partitions, memory, effects);
     }
 
     pub(super) fn produced(
@@ -176,7 +206,12 @@ impl Appenders {
     ) {
         let metrics = &cx.parts.metrics;
         if let Some(lane) = self.lanes.get_mut(&produced.lane) {
-            lane.ended(&produced, cx, effects);
+            lane.ended(&produced);
+            if produced.backlog_bytes > 0 {
+                let broker = produced.lane.broker;
+                let producers = other_producers::look(&mut self.others, broker, cx, effects);
+                lane.back_off_mut().ended(&produced, producers, cx, effects);
+            }
         }
         self.due.insert(produced.lane);
         match produced.lost {
@@ -249,10 +284,8 @@ impl Appenders {
         }
     }
 
-    pub(super) fn other_ends_read(&mut self, key: LaneKey, sum: i64, cx: &Context) {
-        if let Some(lane) = self.lanes.get_mut(&key) {
-            lane.back_off_mut().other_ends_read(key, sum, cx);
-        }
+    pub(super) fn looked(&mut self, response: OthersResponse, cx: &Context) {
+        other_producers::looked(&mut self.others, response, cx);
     }
 }
 

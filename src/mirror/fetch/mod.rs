@@ -2,6 +2,7 @@
 
 mod backlog;
 mod batches;
+mod recoder;
 mod records;
 mod request;
 mod transactions;
@@ -14,15 +15,16 @@ use tokio::time::Instant;
 use tracing::debug;
 
 use self::backlog::Backlog;
+use self::recoder::Recoder;
 pub(super) use self::records::{hole_read, source_log_read};
 use self::request::{Request, may_fetch};
 use super::context::Context;
 use super::effects::{Effects, Step, Timer};
 use super::keys::{FetcherKey, PartitionKey};
 use super::memory::Memory;
-use super::partition::{Partition, Partitions};
+use super::partition::{Entry, Partition, Partitions};
 use super::rate_limit::{RateLimit, SharedPace};
-use super::response::{FetchEnd, Requested};
+use super::response::{FetchEnd, Recoded, Requested};
 use crate::domain::error_chain::chain;
 use crate::domain::types::{BrokerId, TopicPartition};
 use crate::kafka::cluster::{Lane, Side};
@@ -53,6 +55,7 @@ pub(super) struct Fetchers {
     due: BTreeSet<FetcherKey>,
     last_lane: u16,
     rate_limit: RateLimit,
+    recoder: Recoder,
 }
 
 /// The response to a Fetch, before its batches are queued.
@@ -63,6 +66,14 @@ pub(super) struct Records {
     requested: Vec<Requested>,
     took: Duration,
     outcome: FetchOutcome,
+    /// The bytes that stay in memory until the last batch is acknowledged.
+    frame_bytes: usize,
+}
+
+/// The memory of the queue entries for the batches of a response. An entry is larger than a batch with one short record.
+fn entry_bytes(outcome: &FetchOutcome) -> usize {
+    let batches = outcome.partitions.iter().map(|one| one.batches.len());
+    batches.sum::<usize>().saturating_mul(size_of::<Entry>())
 }
 
 fn next_lane(last: &mut u16) -> Lane {
@@ -76,6 +87,7 @@ impl Fetchers {
             all: BTreeMap::new(),
             due: BTreeSet::new(),
             last_lane: 0,
+            recoder: Recoder::default(),
             rate_limit: RateLimit::new(Side::Source, cx.parts.config.fetch.max_bytes_per_second),
         }
     }
@@ -171,6 +183,13 @@ impl Fetchers {
         self.rate_limit.reason()
     }
 
+    /// The fetchers whose backlog waits mostly for the way to the source, with their round trips.
+    pub(super) fn round_trips(&self) -> BTreeMap<FetcherKey, Duration> {
+        let all = self.all.iter();
+        all.filter_map(|(key, state)| Some((*key, state.backlog.limiting_round_trip()?)))
+            .collect()
+    }
+
     /// True if the source has records of the partition ready, and the partition waits for its turn.
     pub(super) fn is_in_backlog(&self, partition: &Partition) -> bool {
         let state = partition
@@ -188,6 +207,7 @@ impl Fetchers {
         cx: &Context,
         effects: &mut Effects,
     ) {
+        self.recoder.start(partitions, memory, cx, effects);
         if cx.is_ending || self.due.is_empty() || self.rate_limit.must_wait(effects) {
             return;
         }
@@ -258,6 +278,7 @@ impl Fetchers {
         let mut request = Request {
             members: Vec::new(),
             max_bytes,
+            reserved_bytes: max_bytes,
             partition_bytes,
             min_bytes: config.min_bytes,
             max_wait: config.max_wait,
@@ -302,7 +323,7 @@ impl Fetchers {
         state
             .backlog
             .measure(outcome.as_ref().ok(), fetcher.round_trip(), took);
-        let is_poll = lane == state.lane;
+        let (is_poll, received_bytes) = (lane == state.lane, fetcher.received_bytes());
         match is_poll {
             true => state.fetcher = Some(fetcher),
             false => state.backlog.release(lane, fetcher),
@@ -317,6 +338,7 @@ impl Fetchers {
                     is_poll,
                     requested,
                     took,
+                    frame_bytes: received_bytes.max(outcome.record_bytes),
                     outcome,
                 })
             }
@@ -330,6 +352,19 @@ impl Fetchers {
                 }
                 None
             }
+        }
+    }
+
+    /// Queues the batches that a worker has encoded again.
+    pub(super) fn recoded(
+        &mut self,
+        recoded: Recoded,
+        partitions: &mut Partitions,
+        memory: &mut Memory,
+        effects: &mut Effects,
+    ) {
+        if let Some(broker) = self.recoder.ended(recoded, partitions, memory, effects) {
+            self.wake_for_broker(broker);
         }
     }
 
@@ -348,15 +383,13 @@ impl Fetchers {
             requested,
             took,
             outcome,
+            frame_bytes,
         } = records;
         let Some(FetcherState { backlog, .. }) = self.all.get_mut(&key) else {
             return;
         };
-        let held = Arc::new(
-            memory
-                .hold(key.destination, outcome.record_bytes)
-                .for_backlog(!is_poll),
-        );
+        let bytes = frame_bytes.saturating_add(entry_bytes(&outcome));
+        let held = Arc::new(memory.hold(key.destination, bytes).for_backlog(!is_poll));
         let mut by_key = requested.clone();
         by_key.sort_unstable_by_key(|one| one.key);
         let mut has_advanced = false;
@@ -366,8 +399,16 @@ impl Fetchers {
                 && let Some((requested, partition)) =
                     by_key.get(index).zip(partitions.get_mut(member))
             {
-                let from = (requested.offset, key.isolation);
-                has_advanced |= records::take(partition, from, fetched, &held, memory, cx, effects);
+                let from = (requested.offset, key);
+                has_advanced |= records::take(
+                    partition,
+                    from,
+                    fetched,
+                    &held,
+                    &mut self.recoder,
+                    cx,
+                    effects,
+                );
             }
         }
         let polled = match is_poll {

@@ -1,0 +1,74 @@
+//! The memory that is needed beside the bytes of records. Must not count what is in use: `mirror/memory.rs` does.
+
+/// The program, its threads and its connections.
+const PROCESS_BYTES: usize = 64 << 20;
+
+/// The state, the metadata, the metrics and the status of a partition.
+const PARTITION_BYTES: usize = 12 << 10;
+
+/// The memory to give to the container of a process, for `limits.memory` and the partitions of all mirrors. The limit counts twice: the
+/// allocator keeps freed responses for a moment, and a batch that is encoded again is decompressed beside the limit.
+pub(crate) fn container_bytes(limit_bytes: usize, partitions: usize) -> usize {
+    PROCESS_BYTES
+        .saturating_add(limit_bytes.saturating_mul(2))
+        .saturating_add(partitions.saturating_mul(PARTITION_BYTES))
+}
+
+/// The memory of queue entries, in proportion to the bytes of their batches.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Overhead {
+    percent: usize,
+}
+
+impl Overhead {
+    pub(crate) fn of(entry_bytes: usize, record_bytes: usize) -> Self {
+        let percent = entry_bytes.saturating_mul(100).checked_div(record_bytes);
+        Self {
+            percent: percent.unwrap_or(0),
+        }
+    }
+
+    /// The memory of batches of this size, with their entries.
+    pub(crate) fn memory_for(self, record_bytes: usize) -> usize {
+        record_bytes.saturating_add(record_bytes.saturating_mul(self.percent) / 100)
+    }
+
+    /// The size of the batches that fit into this memory, with their entries.
+    pub(crate) fn records_in(self, memory_bytes: usize) -> usize {
+        memory_bytes.saturating_mul(100) / self.percent.saturating_add(100)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_manual_states_the_rule_for_a_container() {
+        let rule = format!(
+            "{} MiB + {} × `limits.memory` + {} KiB for each partition",
+            container_bytes(0, 0) >> 20,
+            container_bytes(1, 0) - PROCESS_BYTES,
+            (container_bytes(0, 1) - PROCESS_BYTES) >> 10
+        );
+        assert!(
+            include_str!("../../docs/install.md").contains(&rule),
+            "{rule}"
+        );
+    }
+
+    #[test]
+    fn smaller_batches_leave_less_memory_for_records() {
+        for (entry, batch, records) in [
+            (0, 0, 1_000_000),
+            (150, 100_000, 1_000_000),
+            (150, 3_000, 952_380),
+            (150, 75, 333_333),
+        ] {
+            let overhead = Overhead::of(entry, batch);
+            assert_eq!(overhead.records_in(1_000_000), records, "{batch}");
+            let memory = overhead.memory_for(records);
+            assert!((999_990..=1_000_000).contains(&memory), "{batch}");
+        }
+    }
+}
