@@ -105,8 +105,8 @@ pub(crate) fn takes(partition: &mut Partition, cx: &Context, effects: &mut Effec
     {
         return false;
     }
-    // The stage may be on its way. And empty records must not take the place of records that an election loses.
-    if !partition.recorded().is_settled() || !partition.is_replicated() {
+    // The stage may be on its way.
+    if !partition.recorded().is_settled() {
         return true;
     }
     let gap = partition.gap();
@@ -124,6 +124,8 @@ pub(crate) fn takes(partition: &mut Partition, cx: &Context, effects: &mut Effec
     match state.trim() {
         Trim::Refused { .. } => return false,
         Trim::InFlight => {}
+        // Empty records must not take the place of records that an election loses.
+        Trim::Idle if !partition.is_replicated() => {}
         Trim::Idle if is_trimmed => partition.write_fill_stage(FillStage::Prefix, cx, effects),
         Trim::Idle => effects.step(key, Step::Trim),
     }
