@@ -325,6 +325,7 @@ mod tests {
         } = &mut harness.mirror;
         produce::draft(
             appenders.lanes.get_mut(&key).unwrap(),
+            &mut appenders.joiner,
             REQUEST_BYTES,
             partitions,
             memory,
