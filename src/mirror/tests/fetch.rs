@@ -249,7 +249,7 @@ async fn the_entries_of_a_queue_count_against_the_memory() {
     let mut harness = Harness::new();
     let key = harness.mirroring(20);
     let outcome = with(20, 40);
-    let bytes = outcome.record_bytes + size_of::<Entry>();
+    let bytes = outcome.record_bytes + size_of::<partition::Entry>();
     harness.fetched(key, outcome);
     let with_queue = harness.mirror.memory.held_bytes();
     harness.partition(key).drop_queue();
