@@ -27,8 +27,6 @@ COPY --from=build /build/LICENSES-third-party.txt /usr/share/doc/truemirror/LICE
 COPY --from=build /etc/ssl/certs/ca-certificates.crt /etc/ssl/certs/ca-certificates.crt
 # A number: Kubernetes cannot tell from a name that the user is not root.
 USER 65532:65532
-# With transparent huge pages, each partly used 2 MiB of the allocator counts in full.
-ENV MIMALLOC_ALLOW_THP=0
 EXPOSE 9495
 # The image has no HTTP client, so bash sends the request, to the default of http.bind.
 HEALTHCHECK --interval=10s --timeout=5s --start-period=10s --retries=3 \

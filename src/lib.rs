@@ -203,7 +203,7 @@
 //! | clap | the command line | lexopt: help by hand |
 //! | comfy-table | tables of `check` and `verify` | tabled: more derive than needed |
 //! | crc32c | checksums of batches, in hardware, 30 GB/s | crc-fast: twice that, for what is never the bottleneck; crc: 0.6 GB/s |
-//! | flate2, lz4_flex, snap, zstd | records of batches that `verify` and alignment compare, and of those that are encoded anew, always through a bound; flate2 with zlib-rs | lz4: C; ruzstd: a seventh of the speed; miniz_oxide: slower |
+//! | flate2, lz4, lz4_flex, snap, zstd | records of batches that `verify` and alignment compare, and of those that are encoded anew, always through a bound; flate2 with zlib-rs; lz4 only encodes | ruzstd: a seventh of the speed; miniz_oxide: slower |
 //! | futures | `FuturesUnordered` as the event loop's list of waits | tokio's JoinSet: a task for each request |
 //! | http-body-util, hyper, hyper-util | a few paths over HTTP/1.1 | axum: 16 crates more for them |
 //! | indexmap, rustc-hash | tables of partitions that are read whole several times a second | `HashMap`: a cache miss for each partition |
@@ -216,7 +216,7 @@
 //! | rand | jitter | fastrand: the same |
 //! | regex | names of topics | globset: less than what people write for Kafka |
 //! | regex-syntax | the names and prefixes in a pattern, for ACLs; regex brings it | by hand: wrong for some pattern |
-//! | rustix | CLOCK_BOOTTIME, and passwords typed without echo, without unsafe code of ours | nix: more of libc; libc: unsafe; boot-time: one author, unsafe; rpassword: a crate for twenty lines |
+//! | rustix | CLOCK_BOOTTIME, no huge pages, and passwords typed without echo, without unsafe code of ours | nix: more of libc; libc: unsafe; boot-time: one author, unsafe; rpassword: a crate for twenty lines |
 //! | rustls, tokio-rustls | TLS 1.2 and 1.3, with ring | openssl: C; aws-lc-rs: twice the build |
 //! | rustls-native-certs | the system's authorities | webpki-roots: a list of its own, which no administrator can change |
 //! | serde, serde_json, toml | configuration, status, `--json` | basic-toml: no places in errors |

@@ -28,6 +28,9 @@ use truemirror::kafka::record_format::hide_records;
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> ExitCode {
+    // With transparent huge pages, each partly used 2 MiB of the allocator counts in full. A refusal costs only memory.
+    #[cfg(target_os = "linux")]
+    rustix::thread::disable_transparent_huge_pages(true).ok();
     let (command, flags) = cli::parse(std::env::args_os()).unwrap_or_else(|error| error.exit());
     let done = match command {
         Command::Init(args) => init(&args, &flags.init),

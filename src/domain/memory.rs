@@ -14,6 +14,22 @@ pub(crate) fn container_bytes(limit_bytes: usize, partitions: usize) -> usize {
         .saturating_add(partitions.saturating_mul(PARTITION_BYTES))
 }
 
+/// Backlogs get this many sixteenths of a mirror's memory.
+pub(crate) const BACKLOG_SIXTEENTHS: usize = 13;
+
+/// The memory that a partition with records needs in a turn as a broker.
+const SERVED_PARTITION_BYTES: usize = 2 << 20;
+
+/// The part of a mirror's memory for a turn as a broker.
+pub(crate) fn turn_bytes(mirror_bytes: usize) -> usize {
+    mirror_bytes / 4
+}
+
+/// The number of partitions that get records in a turn with this memory.
+pub(crate) fn served_partitions(turn_bytes: usize) -> usize {
+    (turn_bytes / SERVED_PARTITION_BYTES).max(1)
+}
+
 /// The memory of queue entries, in proportion to the bytes of their batches.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Overhead {

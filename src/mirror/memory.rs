@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use rustc_hash::FxHashMap;
 
+use crate::domain::memory::BACKLOG_SIXTEENTHS;
 use crate::domain::types::BrokerId;
 
 /// The memory of a mirror, in shares for each destination broker.
@@ -104,7 +105,7 @@ impl Memory {
 
     /// The part of a share for the responses of all backlogs.
     pub(crate) fn backlog_bytes(&self) -> usize {
-        self.poll_bytes().saturating_mul(13)
+        self.poll_bytes().saturating_mul(BACKLOG_SIXTEENTHS)
     }
 
     /// True if the response of a long poll leaves room for joined batches.

@@ -4,6 +4,7 @@
 use std::io::Write;
 
 use bytes::{BufMut, Bytes, BytesMut};
+use lz4::block::{CompressionMode, compress_bound, compress_to_buffer};
 use thiserror::Error;
 
 use super::batch::{HEADER_BYTES, RawBatch, write_header};
@@ -12,6 +13,16 @@ use crate::domain::types::{BatchHeader, Codec, LeaderEpoch, ProducerEpoch, Produ
 
 /// Block size of the Java client's snappy framing (`CompressionType.SNAPPY` of Kafka).
 const XERIAL_BLOCK_BYTES: usize = 32 * 1024;
+
+/// The header of an lz4 frame as Kafka's clients write it: independent blocks of 64 KiB, without checksums.
+pub(super) const LZ4_HEADER: [u8; 7] = [0x04, 0x22, 0x4d, 0x18, 0x60, 0x40, 0x82];
+pub(super) const LZ4_BLOCK_BYTES: usize = 64 * 1024;
+
+/// The end of such a frame.
+pub(super) const LZ4_END: [u8; 4] = [0; 4];
+
+/// The bit in the length of a block that is not compressed.
+const LZ4_UNCOMPRESSED: u32 = 1 << 31;
 
 /// The fields of a batch apart from its records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -246,15 +257,7 @@ pub(super) fn compress(plain: &[u8], codec: Codec) -> std::io::Result<Vec<u8>> {
         Codec::None => Ok(plain.to_vec()),
         Codec::Gzip => compress_gzip(plain, flate2::Compression::default()),
         Codec::Snappy => compress_xerial(plain),
-        Codec::Lz4 => {
-            // Kafka's reader takes independent blocks only (`Lz4BlockInputStream`), and writes blocks of 64 KiB.
-            let info = lz4_flex::frame::FrameInfo::new()
-                .block_mode(lz4_flex::frame::BlockMode::Independent)
-                .block_size(lz4_flex::frame::BlockSize::Max64KB);
-            let mut encoder = lz4_flex::frame::FrameEncoder::with_frame_info(info, Vec::new());
-            encoder.write_all(plain)?;
-            encoder.finish().map_err(std::io::Error::from)
-        }
+        Codec::Lz4 => compress_lz4(plain, 1),
         Codec::Zstd => zstd::bulk::compress(plain, zstd::DEFAULT_COMPRESSION_LEVEL),
     }
 }
@@ -265,8 +268,29 @@ pub(super) fn compress_quickly(plain: &[u8], codec: Codec) -> std::io::Result<Ve
         // Level 1 of zlib-rs has fixed Huffman codes, which make text much larger.
         Codec::Gzip => compress_gzip(plain, flate2::Compression::new(2)),
         Codec::Zstd => zstd::bulk::compress(plain, 1),
-        Codec::None | Codec::Snappy | Codec::Lz4 => compress(plain, codec),
+        // This takes half the time, and the result is about as large as the small batches were.
+        Codec::Lz4 => compress_lz4(plain, 8),
+        Codec::None | Codec::Snappy => compress(plain, codec),
     }
+}
+
+/// An lz4 frame with independent blocks. Kafka's reader takes no others (`Lz4BlockInputStream`).
+fn compress_lz4(plain: &[u8], acceleration: i32) -> std::io::Result<Vec<u8>> {
+    let mode = Some(CompressionMode::FAST(acceleration));
+    let mut buffer = vec![0; compress_bound(plain.len().min(LZ4_BLOCK_BYTES))?];
+    let mut out = Vec::with_capacity(plain.len());
+    out.put_slice(&LZ4_HEADER);
+    for block in plain.chunks(LZ4_BLOCK_BYTES) {
+        let bytes = compress_to_buffer(block, mode, false, &mut buffer)?;
+        let (block, flag) = match buffer.get(..bytes).filter(|_| bytes < block.len()) {
+            Some(packed) => (packed, 0),
+            None => (block, LZ4_UNCOMPRESSED),
+        };
+        out.put_u32_le(u32::try_from(block.len()).map_err(std::io::Error::other)? | flag);
+        out.put_slice(block);
+    }
+    out.put_slice(&LZ4_END);
+    Ok(out)
 }
 
 fn compress_gzip(plain: &[u8], level: flate2::Compression) -> std::io::Result<Vec<u8>> {

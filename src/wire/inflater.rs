@@ -4,17 +4,12 @@
 use bytes::{Buf, Bytes};
 use zstd::zstd_safe::DCtx;
 
+use super::encode::{LZ4_BLOCK_BYTES, LZ4_END, LZ4_HEADER};
 use super::records::decompress;
 use crate::domain::types::Codec;
 
-/// The size of the buffer, and of the lz4 blocks that Kafka's clients write.
-const BUFFER_BYTES: usize = 64 * 1024;
-
-/// The header of an lz4 frame as Kafka's clients write it: independent blocks of 64 KiB, without checksums.
-const LZ4_HEADER: [u8; 7] = [0x04, 0x22, 0x4d, 0x18, 0x60, 0x40, 0x82];
-
-/// The end of such a frame.
-const LZ4_END: [u8; 4] = [0; 4];
+/// The buffer takes any single lz4 block of Kafka's clients.
+const BUFFER_BYTES: usize = LZ4_BLOCK_BYTES;
 
 /// Allocates nothing until a batch needs it.
 #[derive(Default)]

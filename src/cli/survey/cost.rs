@@ -14,6 +14,7 @@ use crate::config::Fill;
 use crate::domain::fill::{
     Kind, LED_PARTITION_TIME, Means, Method, THRESHOLD, TURN_TIME, Way, choose, cost, rough_time,
 };
+use crate::domain::memory::{served_partitions, turn_bytes};
 use crate::domain::topics::cleaning::excluded_key;
 use crate::domain::types::BrokerId;
 use crate::kafka::cleaner::broker_obstacle;
@@ -21,9 +22,6 @@ use crate::takeover::TURN_PARTITIONS;
 
 /// Less time is not worth a line.
 const NOTABLE: Duration = Duration::from_secs(1);
-
-/// A turn serves records to one partition for each so many bytes of the mirror's memory.
-const MEMORY_OF_SERVED_PARTITION: usize = 8 << 20;
 
 /// The cost of one topic.
 #[derive(Debug)]
@@ -83,7 +81,7 @@ pub(in crate::cli) async fn estimate(
         fill: pair.mirror.fill,
         has_takeover_table: pair.config.destination.takeover.is_some(),
         hosts: number(hosts.len()).max(1),
-        served_in_turn: number(memory_bytes / MEMORY_OF_SERVED_PARTITION).max(1),
+        served_in_turn: number(served_partitions(turn_bytes(memory_bytes))),
         cleaner_obstacle: excluded.or_else(|| cleaner_obstacle.ok().flatten()),
     };
     Costs {

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use super::fetch_sizes::{BYTES_PER_MILLISECOND, millis};
+use crate::domain::memory::BACKLOG_SIXTEENTHS;
 
 const MIB: usize = 1 << 20;
 
@@ -11,9 +12,6 @@ const DISTANT: Duration = Duration::from_millis(10);
 
 /// The needed value is a multiple of this, so that it does not change with each measurement.
 const STEP_BYTES: usize = 32 * MIB;
-
-/// Backlogs get this many sixteenths of a mirror's memory.
-const BACKLOG_SIXTEENTHS: usize = 13;
 
 /// A link on which `limits.memory` slows a backlog down.
 #[derive(Clone, Debug, PartialEq, Eq)]

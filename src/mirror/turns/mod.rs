@@ -25,6 +25,7 @@ use super::partition::{Job, Partition, Partitions, RecordsJob};
 use super::rate_limit::SharedPace;
 use super::response::{Response, TurnOutcome};
 use crate::domain::fill::{FillStage, Method, Way};
+use crate::domain::memory::{served_partitions, turn_bytes};
 use crate::domain::partition::{CatchUp, Goal, Reading, Stop};
 use crate::domain::types::{BrokerId, ProducerEpoch, TopicPartition};
 use crate::host::random::random;
@@ -35,9 +36,6 @@ const GATHER: Duration = Duration::from_millis(300);
 
 /// The shortest pause after a turn with an error. The longest is twice this time, so that two processes do not collide again.
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
-
-/// The memory that a partition with records needs in a turn.
-const FEED_BYTES: usize = 2 << 20;
 
 /// The pause between two attempts to give back the partitions of a dead process, and the same after a refusal.
 const TIDY_PAUSE: Duration = Duration::from_secs(2);
@@ -267,7 +265,7 @@ impl Turns {
             return (jumps, 0);
         }
         let (_, bytes) = self.reserved.get_or_insert_with(|| {
-            let bytes = cx.parts.memory_bytes.load(Ordering::Relaxed) / 4;
+            let bytes = turn_bytes(cx.parts.memory_bytes.load(Ordering::Relaxed));
             (memory.reserve(bytes), bytes)
         });
         let bytes = *bytes;
@@ -275,7 +273,7 @@ impl Turns {
         if !memory.is_within_limit() {
             return (Vec::new(), 0);
         }
-        let places = (bytes / FEED_BYTES).clamp(1, TURN_PARTITIONS);
+        let places = served_partitions(bytes).min(TURN_PARTITIONS);
         let keys: Vec<_> = self.waiting.iter().copied().take(places).collect();
         let feed_bytes = bytes / keys.len().max(1);
         (keys, feed_bytes)
