@@ -45,7 +45,7 @@ const EMPTY_RECORDS: Rate = Rate {
 /// The speed includes the pass of the cleaner.
 const BULK_FILLERS: Rate = Rate {
     offsets_per_second: 1_100_000,
-    bytes_per_hundred: 112,
+    bytes_per_hundred: 190,
 };
 
 /// `mirror.fill.method`
@@ -391,7 +391,7 @@ mod tests {
         let gap = stretch(Kind::Gap, 1_000_000_000, 1);
         for (stretch, way, wanted) in [
             (changelog, Way::Leave, (2, 0, 0)),
-            (changelog, Way::Bulk, (50, 61_600_000, 0)),
+            (changelog, Way::Bulk, (50, 104_500_000, 0)),
             (
                 changelog,
                 Way::Control,

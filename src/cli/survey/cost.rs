@@ -125,9 +125,13 @@ impl Work {
                 self.jumps = self.jumps.saturating_add(1);
                 return;
             }
-            // Each replica cleans its own log. Other fillers cost only the leader much, because followers do not read records.
+            // Each replica cleans its own log.
             (Way::Bulk, Kind::Holes) => cost.time.saturating_mul(replicas),
-            (Way::Bulk | Way::Control, _) => cost.time,
+            // A follower does not read the records, so it counts half.
+            (Way::Bulk, Kind::Prefix | Kind::Gap) => {
+                cost.time.saturating_mul(replicas.saturating_add(1)) / 2
+            }
+            (Way::Control, _) => cost.time,
         };
         self.filling = self.filling.saturating_add(time);
         self.longest = self.longest.max(cost.time);
@@ -436,8 +440,8 @@ mod tests {
     fn hosts_share_the_fills_and_every_replica_cleans() {
         // The kind, the offsets of each partition, the partitions, the hosts, and the seconds with three replicas.
         for (kind, missing, partitions, hosts, wanted) in [
-            (Kind::Prefix, 2_000_000_000, 1_000, 1, 200_000),
-            (Kind::Prefix, 2_000_000_000, 1_000, 4, 50_000),
+            (Kind::Prefix, 2_000_000_000, 1_000, 1, 400_000),
+            (Kind::Prefix, 2_000_000_000, 1_000, 4, 100_000),
             (Kind::Prefix, 2_000_000_000, 1, 4, 200),
             (Kind::Holes, 11_000_000, 6, 3, 60),
         ] {
