@@ -273,7 +273,8 @@ pub(crate) fn progress(what: &str, first: i64, reached: i64, end: i64, spent: Du
     let done = count(reached.saturating_sub(first));
     let (left, last) = (count(end.saturating_sub(reached)), end.saturating_sub(1));
     let text = format!("{what}, {first} to {last}: {left} left");
-    if done == 0 {
+    // The first few offsets tell no speed: a record in front of the first hole passes at once, and the rest would seem to take years.
+    if done <= left / 1_000 {
         return text;
     }
     let spent_ms = u64::try_from(spent.as_millis()).unwrap_or(u64::MAX);
@@ -429,6 +430,7 @@ mod tests {
     fn progress_has_a_time_as_soon_as_there_is_a_speed() {
         for (reached, end, wanted) in [
             (0, 100, "x, 0 to 99: 100 left"),
+            (1, 2_000_000, "x, 0 to 1999999: 1999999 left"),
             (25, 100, "x, 0 to 99: 75 left, about 30s"),
             (100, 100, "x, 0 to 99: 0 left, about 0s"),
             (
