@@ -60,15 +60,32 @@ pub(crate) struct Filled {
     pub(crate) batches: u32,
 }
 
-/// Encodes the first of `parts` as one zstd batch. `None` if the first part is a batch that is better sent as it is, or if not even one
+/// Encodes the first of `parts` as one batch. `None` if the first part is a batch that is better sent as it is, or if not even one
 /// filler fits.
-pub(crate) fn fill(parts: &[Part<'_>], options: FillOptions) -> Option<Filled> {
-    // A compressed filler takes a little more than a byte.
+///
+/// kafka-go stops for ever at the end of a segment whose last batch is compressed and has lost its last offsets, or is empty. So a
+/// compressed batch never has fillers behind its records, and the last hole goes uncompressed with the records in front of it.
+pub(crate) fn fill(parts: &[Part<'_>], mut options: FillOptions) -> Option<Filled> {
+    let fits = |filled: &Filled, options: FillOptions| {
+        filled.batch.header.size_bytes <= options.batch_bytes
+    };
+    match last_hole(parts, options.end_offset) {
+        Some(last) if last.start > options.first_offset => options.end_offset = last.start,
+        Some(last) if last.end.abs_diff(last.start) <= u64::try_from(OFFSETS).ok()? => {
+            let filled = encode(parts, options, last.end, Codec::None);
+            if let Some(filled) = filled.filter(|filled| fits(filled, options)) {
+                return Some(filled);
+            }
+        }
+        Some(_) | None => {}
+    }
+    // A compressed filler takes less than two bytes.
     let mut offsets = i64::try_from(OFFSETS.min(options.batch_bytes / 3)).ok()?;
     while offsets > 0 {
         let end_offset = options.first_offset.saturating_add(offsets);
-        let filled = encode(parts, options, end_offset.min(options.end_offset))?;
-        if filled.batch.header.size_bytes <= options.batch_bytes {
+        let end_offset = end_offset.min(options.end_offset);
+        let filled = encode(parts, options, end_offset, Codec::Zstd)?;
+        if fits(&filled, options) {
             return Some(filled);
         }
         offsets = i64::from(filled.batch.header.record_count / 2);
@@ -76,11 +93,35 @@ pub(crate) fn fill(parts: &[Part<'_>], options: FillOptions) -> Option<Filled> {
     None
 }
 
-fn encode(parts: &[Part<'_>], options: FillOptions, end_offset: i64) -> Option<Filled> {
+/// If the fill up to `end_offset` ends with a hole: the offsets of this hole and of the batch in front of it.
+fn last_hole(parts: &[Part<'_>], end_offset: i64) -> Option<Range<i64>> {
+    let (parts, end) = match parts {
+        [front @ .., Part::Batch(last)] if last.header.end_offset() > end_offset => {
+            (front, last.header.base_offset.min(end_offset))
+        }
+        _ => (parts, end_offset),
+    };
+    match parts {
+        [.., Part::Batch(batch), Part::Hole { end_offset, .. }]
+            if batch.header.end_offset() < end && *end_offset >= end =>
+        {
+            Some(batch.header.base_offset..end)
+        }
+        _ => None,
+    }
+}
+
+/// `codec` is zstd or none.
+fn encode(
+    parts: &[Part<'_>],
+    options: FillOptions,
+    end_offset: i64,
+    codec: Codec,
+) -> Option<Filled> {
     let mut header = BatchHeader {
         base_offset: options.first_offset,
         partition_leader_epoch: LeaderEpoch::NONE,
-        attributes: codec_bits(Codec::Zstd),
+        attributes: codec_bits(codec),
         last_offset_delta: 0,
         base_timestamp: TIMESTAMP,
         max_timestamp: -1,
@@ -92,6 +133,7 @@ fn encode(parts: &[Part<'_>], options: FillOptions, end_offset: i64) -> Option<F
     };
     let mut room_bytes = RECORD_BYTES.min(options.batch_bytes / 2);
     let (mut plain, mut fillers, mut batches) = (Vec::new(), 0_u64, 0_u32);
+    let mut after_records = None;
     for part in parts {
         let next = options
             .first_offset
@@ -133,11 +175,21 @@ fn encode(parts: &[Part<'_>], options: FillOptions, end_offset: i64) -> Option<F
         header.max_timestamp = header.max_timestamp.max(timestamp);
         // A fetch continues with the epoch of the last part.
         header.partition_leader_epoch = epoch;
+        if matches!(part, Part::Batch(_)) {
+            after_records = Some((header, plain.len(), fillers));
+        }
+    }
+    if let Some((then, bytes, count)) = after_records.filter(|_| codec != Codec::None) {
+        (header, fillers) = (then, count);
+        plain.truncate(bytes);
     }
     if fillers == 0 && batches < 2 {
         return None;
     }
-    let payload = zstd::bulk::compress(&plain, ZSTD_LEVEL).ok()?;
+    let payload = match codec {
+        Codec::None => plain,
+        _ => zstd::bulk::compress(&plain, ZSTD_LEVEL).ok()?,
+    };
     header.last_offset_delta = header.record_count.checked_sub(1)?;
     header.size_bytes = payload.len().saturating_add(HEADER_BYTES);
     let head = write_header(&header, &payload);
@@ -242,21 +294,55 @@ mod tests {
         ];
         let filled = fill(&parts, OPTIONS).unwrap();
         let records = read(&filled);
-        assert!(records.iter().map(|one| one.offset).eq(100..9_010));
+        assert!(records.iter().map(|one| one.offset).eq(100..9_001));
         let (fillers, real): (Vec<_>, Vec<_>) = records.into_iter().partition(is_filler);
         assert_eq!(real, [200, 201, 202, 9_000].map(record));
         assert!(fillers.iter().all(|one| one.timestamp == 0));
-        assert_eq!((filled.fillers, filled.batches), (8_906, 2));
+        assert_eq!((filled.fillers, filled.batches), (8_897, 2));
         let header = filled.batch.header;
         assert_eq!(header.max_timestamp, record(9_000).timestamp);
-        assert_eq!(header.partition_leader_epoch, LeaderEpoch(4));
+        assert_eq!(header.partition_leader_epoch, LeaderEpoch(3));
+    }
+
+    #[test]
+    fn only_an_uncompressed_batch_has_fillers_behind_its_records() {
+        let [first, second, kept] =
+            [200..201, 300..301, 400..403].map(|offsets| batch(offsets, Codec::Lz4));
+        let parts = [
+            hole(200),
+            Part::Batch(&first),
+            hole(300),
+            Part::Batch(&second),
+            hole(400),
+            Part::Batch(&kept),
+        ];
+        // The fill ends at the batch that is kept back, or inside of it.
+        for (parts, end_offset) in [(&parts[..5], 400), (&parts[..], 402)] {
+            for (skipped, first_offset, wanted) in [
+                (0, 100, (201, Codec::Zstd, 1)),
+                (2, 201, (300, Codec::Zstd, 0)),
+                (3, 300, (400, Codec::None, 1)),
+            ] {
+                let options = FillOptions {
+                    first_offset,
+                    end_offset,
+                    ..OPTIONS
+                };
+                let filled = fill(&parts[skipped..], options).unwrap();
+                let header = filled.batch.header;
+                let found = (header.end_offset(), header.codec().unwrap(), filled.batches);
+                assert_eq!(found, wanted, "from {first_offset} to {end_offset}");
+                let offsets = read(&filled).into_iter().map(|one| one.offset);
+                assert!(offsets.eq(first_offset..wanted.0));
+            }
+        }
     }
 
     #[test]
     fn a_batch_ends_at_its_limits() {
         let one = batch(200..210, Codec::Lz4);
         let parts = [hole(200), Part::Batch(&one), hole(i64::MAX)];
-        for (end_offset, expected) in [(150, 150), (209, 200), (210, 210), (i64::MAX, 200_100)] {
+        for (end_offset, expected) in [(150, 150), (209, 200), (210, 210), (5_000, 200)] {
             let options = FillOptions {
                 end_offset,
                 ..OPTIONS
@@ -264,6 +350,8 @@ mod tests {
             let filled = fill(&parts, options).unwrap();
             assert_eq!(filled.batch.header.end_offset(), expected, "{end_offset}");
         }
+        let long = fill(&[hole(i64::MAX)], OPTIONS).unwrap();
+        assert_eq!(long.batch.header.end_offset(), 200_100);
         for batch_bytes in [100, 1_000, 50_000] {
             let options = FillOptions {
                 batch_bytes,
