@@ -48,6 +48,8 @@ pub(super) struct Compared {
     destination: VecDeque<(Record, ProducerId)>,
     /// During a stop: the offsets of control records and aborted records at the destination.
     filled: Option<VecDeque<i64>>,
+    /// Offsets can be missing at the destination for another reason than a turn as a broker.
+    is_compacted: bool,
     pub(super) left_out: Vec<Hidden>,
     shared: Shared,
     /// The offsets at which a stop wrote control records to the log that it ended, as far as they were read and not passed.
@@ -89,6 +91,7 @@ impl Compared {
             is_proved: false,
             destination: VecDeque::new(),
             filled: stops.then(VecDeque::new),
+            is_compacted: compacted,
             left_out: Vec::new(),
             destination_end: i64::MIN,
             source_end: i64::MIN,
@@ -228,11 +231,14 @@ impl Compared {
         }
     }
 
-    /// True if a stop has written a control record at `offset`. Offsets must come in order.
+    /// True during a stop if the destination has a control record at `offset`, or a hole that a turn as a broker has left. A stop also
+    /// reads the aborted records that these stand for. Offsets must come in order.
     fn is_filled(&mut self, offset: i64) -> bool {
+        let found = (self.destination).binary_search_by_key(&offset, |(record, _)| record.offset);
+        let is_hole = found.is_err() && !self.is_compacted;
         self.filled.as_mut().is_some_and(|filled| {
             while filled.pop_front_if(|filled| *filled < offset).is_some() {}
-            filled.front() == Some(&offset)
+            is_hole || filled.front() == Some(&offset)
         })
     }
 
@@ -398,6 +404,24 @@ mod tests {
                 .find_map(|batch| compared.take_source(batch));
             let found = found.or_else(|| compared.finish());
             assert_eq!(found.and_then(|found| found.diverged_at()), expected);
+        }
+    }
+
+    #[test]
+    fn a_stop_takes_only_a_transaction_in_a_hole_for_left_out() {
+        for (transactional, expected) in [(true, None), (false, Some(0))] {
+            let mut compared = Compared::new(false, true, Shared::default());
+            compared.take_destination(record(2, "b"));
+            let missing = VisibleBatch {
+                transactional,
+                ..record(0, "a")
+            };
+            let source = [missing, control(1, CLIENT), record(2, "b")];
+            let found = source
+                .into_iter()
+                .find_map(|batch| compared.take_source(batch));
+            assert_eq!(found.and_then(|found| found.diverged_at()), expected);
+            assert!(compared.left_out.is_empty());
         }
     }
 
