@@ -85,7 +85,7 @@ pub(crate) fn begin(partition: &mut Partition, cx: &Context, effects: &mut Effec
             if offsets > 0 {
                 info!(
                     mirror = %cx.name, topic = %name.topic, partition = name.partition, offset = cursor, start = end_offset,
-                    "filling the offsets in front of the source's log"
+                    "the copy lacks the offsets in front of the source's log; truemirror fills them or leaves them out"
                 );
             }
             if is_gap && !is_new {
