@@ -11,6 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use clap::Args;
+use tokio::net::TcpSocket;
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::task::TaskTracker;
 use toml::{Table, Value};
@@ -96,7 +97,7 @@ where
     let (config, tables) = Config::load_tables(&args.config.config)?;
     let mirror = only(&config, args.mirror.as_deref())?;
     let name = canary_topic(&mirror.name);
-    let listener = free_address()?;
+    let (listener, _reservation) = reserve_port()?;
     let own = configured(&tables, &mirror.name, &name, &listener);
     let own = Config::parse("the configuration of the drill", &own)?;
     let cluster = |endpoint: Endpoint<'_>| {
@@ -345,13 +346,17 @@ async fn load(canary: &Canary) -> Result<(i64, Loss), StepError> {
     }
 }
 
-/// A free port of this host.
-fn free_address() -> Result<Address, io::Error> {
-    let probe = std::net::TcpListener::bind("127.0.0.1:0")?;
-    Ok(Address {
+/// A free port of this host. While the socket lives, the system assigns the port to no other socket. The socket does not listen, so a
+/// listener can still bind the port by its number.
+fn reserve_port() -> io::Result<(Address, TcpSocket)> {
+    let socket = TcpSocket::new_v4()?;
+    socket.set_reuseaddr(true)?;
+    socket.bind(([127, 0, 0, 1], 0).into())?;
+    let address = Address {
         host: "127.0.0.1".into(),
-        port: probe.local_addr()?.port(),
-    })
+        port: socket.local_addr()?.port(),
+    };
+    Ok((address, socket))
 }
 
 /// The configuration of the drill: the settings of the real mirror, with a topic, groups, a state topic and ports of its own. ACLs and
@@ -398,6 +403,15 @@ fn change(parent: &mut Table, table: &str, pairs: &[(&str, Value)]) {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test]
+    async fn the_port_stays_in_use_until_the_listener_binds_it() {
+        let (address, _reservation) = reserve_port().unwrap();
+        let address = address.to_string().parse().unwrap();
+        let refused = TcpSocket::new_v4().unwrap().bind(address).unwrap_err();
+        assert_eq!(refused.kind(), io::ErrorKind::AddrInUse);
+        crate::host::Listener::bind(address).await.unwrap();
+    }
 
     #[test]
     fn a_drill_has_the_settings_of_the_mirror_and_none_of_its_topics() {
