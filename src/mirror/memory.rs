@@ -128,7 +128,10 @@ impl Memory {
 
     /// Counts `bytes` against `broker`'s share, even beyond its size, because the bytes have already arrived.
     pub(crate) fn hold(&mut self, broker: BrokerId, bytes: usize) -> Held {
-        let pool = Arc::clone(self.pools.entry(broker).or_default());
+        // A response or a job can end after its broker has lost its last partition. The broker gets no share again.
+        let Some(pool) = self.pools.get(&broker).map(Arc::clone) else {
+            return self.reserve(bytes);
+        };
         pool.fetch_add(bytes, Ordering::Relaxed);
         self.serial = self.serial.saturating_add(1);
         Held {
@@ -198,6 +201,16 @@ mod tests {
         assert_eq!(memory.free_bytes(BrokerId(1)), 75);
         drop(reserved);
         assert_eq!(memory.free_bytes(BrokerId(1)), 100);
+    }
+
+    #[test]
+    fn late_bytes_give_a_former_leader_no_share() {
+        let mut memory = Memory::new(Arc::new(90.into()));
+        memory.set_brokers([BrokerId(2)]);
+        let late = memory.hold(BrokerId(1), 10);
+        assert_eq!(memory.free_bytes(BrokerId(2)), 80);
+        drop(late);
+        assert_eq!(memory.free_bytes(BrokerId(2)), 90);
     }
 
     #[test]
