@@ -10,21 +10,25 @@ from pathlib import Path
 import memory
 from clusters import TOPIC, Cluster, make_certificate, produce
 from peer import Peer
-from processes import DEADLINE, REPOSITORY, build, checked, cpu_seconds, end, free_ports, memory_mib, say, start, wait_until
+from processes import DEADLINE, REPOSITORY, build, checked, compile_seconds, cpu_seconds, end, free_ports, memory_mib, say, start, wait_until
 
 # Values of mirror.fill.method.
 METHODS = ["takeover", "append"]
 OURS = ["truemirror", "full-speed", "tls", *METHODS]
 PEERS = ["mm2", "mm2-tls"]
 
-# Seconds of a copy that only warms up or tries a setting, and of all copies that warm up a new JVM of MirrorMaker 2 or its TLS.
+# Seconds of a copy that tries a setting, and of a copy that warms up.
 TRIAL = 3
-FIRST_WARM_UP = 12
+WARM_UP = 6
+
+# The JVMs are warm when their compilers take less than this share of a core, or after this many copies.
+WARM_SHARE = 0.2
+WARM_UP_COPIES = 5
 
 
 @dataclasses.dataclass
 class Result:
-    """Rates are in MB/s, CPU times in s/GB, memory in MiB."""
+    """Rates are in MB/s, CPU times in s/GB, memory in MiB. `compiling` is the share of a core that the JVMs' compilers took."""
 
     rate: float
     cpu: float
@@ -34,13 +38,14 @@ class Result:
     wait: float
     first_at: float
     last_at: float
+    compiling: float
 
-    HEAD = f"{'':<22}{'MB/s':>8}   CPU s/GB: copier  source  destination  idle or others   peak MiB   first record"
+    HEAD = f"{'':<22}{'MB/s':>8}   CPU s/GB: copier  source  destination  idle or others   peak MiB   first record   compiling"
 
     def line(self, name):
         rest = os.cpu_count() * 1000 / self.rate - self.cpu - self.source_cpu - self.destination_cpu
         return (f"{name:<22}{self.rate:8.1f}{self.cpu:19.2f}{self.source_cpu:8.2f}{self.destination_cpu:13.2f}{rest:16.2f}"
-                f"{self.peak:11.0f}{self.wait:13.1f} s")
+                f"{self.peak:11.0f}{self.wait:13.1f} s{self.compiling:12.0%}")
 
     @staticmethod
     def median(results):
@@ -82,18 +87,13 @@ class Pair:
     def warm_up(self):
         """Short copies let the brokers and MirrorMaker 2 compile their code. Then MirrorMaker 2 gets its best settings."""
         options = self.options
-        for name in ["limit", "truemirror"] + ["tls"] * ("tls" in options.only):
-            self.copy(name, seconds=TRIAL)
-        if not (peers := [name for name in PEERS if name in options.only]):
-            return
         self.peer.settings = self.peer.first_settings(options.codec)
-        for name in peers:
-            rest = TRIAL if self.peer.jvm and name == "mm2" else FIRST_WARM_UP
-            for _ in range(3):
-                if rest > 1:
-                    result = self.copy(name, seconds=rest)
-                    rest -= result.last_at - result.first_at
-        self.peer.tune(options.codec, options.partitions, lambda: self.copy(peers[0], seconds=TRIAL).rate)
+        for name in [name for name in options.only if name != "full-speed"] or ["truemirror"]:
+            for _ in range(WARM_UP_COPIES):
+                if self.copy(name, seconds=WARM_UP).compiling < WARM_SHARE:
+                    break
+        if peers := [name for name in PEERS if name in options.only]:
+            self.peer.tune(options.codec, options.partitions, lambda: self.copy(peers[0], seconds=TRIAL).rate)
 
     def copy(self, name, case=None, seconds=None):
         """Copies the source topic into a new topic. Kafka's consumer checks truemirror's first whole copy of each case."""
@@ -121,12 +121,15 @@ class Pair:
         def cpu():
             return cpu_seconds(process.pid), source.cpu(), destination.cpu()
 
+        def compiled():
+            return sum(compile_seconds(one.pid) for one in [process, *source.brokers, *destination.brokers])
+
         def is_running():
             assert process.poll() is None, f"{name} ended before the end of its copy; see {log}"
             return True
         first_seen = copied + wait_until(f"the first record of {name} (see {log})", DEADLINE,
                                          lambda: is_running() and sum(ends.look().values()) - copied, max(0.02, partitions / 4000))
-        first_at, first_cpu = time.monotonic(), cpu()
+        first_at, first_cpu, first_compiled = time.monotonic(), cpu(), compiled()
 
         def is_over():
             return seconds and time.monotonic() - first_at >= seconds
@@ -134,6 +137,7 @@ class Pair:
                    lambda: is_running() and (is_over() or ends.drop_complete(wanted)), 0.02)
         last_seen = sum(destination.ends(partitions).look().values()) if seconds else total
         now, last_cpu, peak = time.monotonic(), cpu(), memory_mib(process.pid)
+        compiling = max(0, compiled() - first_compiled) / (now - first_at)
         assert first_seen < last_seen, f"{name} was too quick or too slow to be measured; change --size"
         self.stop(name, process)
         found = destination.ends(partitions).look()
@@ -141,7 +145,7 @@ class Pair:
         # The records of the first look came before the clock was started.
         gigabytes = self.topic.bytes * (last_seen - first_seen) / total / 1e9
         used = ((last - before) / gigabytes for before, last in zip(first_cpu, last_cpu))
-        return Result(gigabytes * 1e3 / (now - first_at), *used, peak, first_at - begin, first_at, now)
+        return Result(gigabytes * 1e3 / (now - first_at), *used, peak, first_at - begin, first_at, now, compiling)
 
     def start(self, name, topics, mirror=None):
         """Starts a copier for this mirror, or for a new mirror. Returns its process and its log."""

@@ -1,5 +1,6 @@
 """Starts, measures and ends the programs of a benchmark."""
 
+import contextlib
 import os
 import re
 import shutil
@@ -65,6 +66,17 @@ def add_shared_arguments(parser):
 def cpu_seconds(pid):
     fields = Path(f"/proc/{pid}/stat").read_text().rsplit(")", 1)[1].split()
     return (int(fields[11]) + int(fields[12])) / TICKS
+
+
+def compile_seconds(pid):
+    """The CPU time of a JVM's compiler threads."""
+    seconds = 0
+    for task in Path(f"/proc/{pid}/task").iterdir():
+        # A thread can end meanwhile.
+        with contextlib.suppress(FileNotFoundError, ProcessLookupError):
+            if "Compiler" in (task / "comm").read_text():
+                seconds += cpu_seconds(f"{pid}/task/{task.name}")
+    return seconds
 
 
 def stolen_seconds():
