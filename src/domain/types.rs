@@ -236,9 +236,20 @@ impl BatchHeader {
         self.attributes & bit != 0
     }
 
+    /// True if each offset has a data record with its own time. Only such records can move into another batch.
+    pub(crate) fn is_joinable(&self) -> bool {
+        i64::from(self.record_count) == i64::from(self.last_offset_delta) + 1
+            && !self.has(Self::LOG_APPEND_TIME | Self::CONTROL)
+    }
+
+    /// The number of the codec.
+    pub(crate) fn codec_number(&self) -> i16 {
+        self.attributes & Self::CODEC_MASK
+    }
+
     /// The codec, or the unknown number.
     pub fn codec(&self) -> Result<Codec, i16> {
-        match self.attributes & Self::CODEC_MASK {
+        match self.codec_number() {
             0 => Ok(Codec::None),
             1 => Ok(Codec::Gzip),
             2 => Ok(Codec::Snappy),

@@ -300,7 +300,7 @@ fn check_header(header: &BatchHeader) -> Result<(), BatchErrorKind> {
     };
     // Compaction leaves a bare header (count 0) of a batch whose producer the broker must remember.
     let too_many_for_offsets = i64::from(record_count) > i64::from(last_offset_delta) + 1;
-    let uncompressed = header.attributes & BatchHeader::CODEC_MASK == 0;
+    let uncompressed = header.codec_number() == 0;
     let too_many_for_bytes =
         uncompressed && count.saturating_mul(SMALLEST_RECORD_BYTES) > payload_bytes;
     if too_many_for_offsets || too_many_for_bytes {
@@ -341,7 +341,7 @@ fn with_header(batch: &RawBatch, base_offset: i64, stamp: &ProducerStamp) -> [By
     let header = BatchHeader {
         base_offset,
         partition_leader_epoch: LeaderEpoch::NONE,
-        attributes: batch.header.attributes & BatchHeader::CODEC_MASK,
+        attributes: batch.header.codec_number(),
         producer_id: stamp.producer_id,
         producer_epoch: stamp.producer_epoch,
         base_sequence: stamp.base_sequence.0,

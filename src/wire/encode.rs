@@ -6,6 +6,7 @@ use std::io::Write;
 use bytes::{BufMut, Bytes, BytesMut};
 use lz4::block::{CompressionMode, compress_bound, compress_to_buffer};
 use thiserror::Error;
+use zstd::zstd_safe::CParameter;
 
 use super::batch::{HEADER_BYTES, RawBatch, write_header};
 use super::records::{Record, XERIAL_MAGIC};
@@ -136,7 +137,7 @@ pub fn encode_raw_batch(
     };
     let last_offset_delta = delta_of(last_offset)?;
 
-    let mut plain = Vec::new();
+    let (mut plain, mut body) = (Vec::new(), Vec::new());
     let mut previous = None;
     for record in records {
         if previous.is_some_and(|previous| record.offset <= previous) {
@@ -144,12 +145,14 @@ pub fn encode_raw_batch(
         }
         previous = Some(record.offset);
         // Java's long arithmetic wraps, and so do readers.
-        put_record(
-            &mut plain,
+        put_body(
+            &mut body,
             record,
             delta_of(record.offset)?,
             record.timestamp.wrapping_sub(base_timestamp),
         )?;
+        put_length(&mut plain, "record", body.len())?;
+        plain.append(&mut body);
     }
     let payload = compress(&plain, options.codec).map_err(EncodeError::Compress)?;
     let size_bytes = payload.len().saturating_add(HEADER_BYTES);
@@ -192,25 +195,23 @@ pub(super) fn codec_bits(codec: Codec) -> i16 {
     }
 }
 
-fn put_record(
-    out: &mut Vec<u8>,
+/// Appends a record without its length.
+fn put_body(
+    body: &mut Vec<u8>,
     record: &Record,
     offset_delta: i32,
     timestamp_delta: i64,
 ) -> Result<(), EncodeError> {
-    let mut body = Vec::new();
     body.put_i8(0); // record attributes: none are defined
-    put_varint(&mut body, timestamp_delta);
-    put_varint(&mut body, i64::from(offset_delta));
-    put_bytes(&mut body, "key", record.key.as_deref())?;
-    put_bytes(&mut body, "value", record.value.as_deref())?;
-    put_length(&mut body, "header list", record.headers.len())?;
+    put_varint(body, timestamp_delta);
+    put_varint(body, i64::from(offset_delta));
+    put_bytes(body, "key", record.key.as_deref())?;
+    put_bytes(body, "value", record.value.as_deref())?;
+    put_length(body, "header list", record.headers.len())?;
     for header in &record.headers {
-        put_bytes(&mut body, "header key", Some(&header.key))?;
-        put_bytes(&mut body, "header value", header.value.as_deref())?;
+        put_bytes(body, "header key", Some(&header.key))?;
+        put_bytes(body, "header value", header.value.as_deref())?;
     }
-    put_length(out, "record", body.len())?;
-    out.extend_from_slice(&body);
     Ok(())
 }
 
@@ -267,7 +268,12 @@ pub(super) fn compress_quickly(plain: &[u8], codec: Codec) -> std::io::Result<Ve
     match codec {
         // Level 1 of zlib-rs has fixed Huffman codes, which make text much larger.
         Codec::Gzip => compress_gzip(plain, flate2::Compression::new(2)),
-        Codec::Zstd => zstd::bulk::compress(plain, 1),
+        Codec::Zstd => {
+            let mut compressor = zstd::bulk::Compressor::new(1)?;
+            // A table of 16 KiB fits into the first cache of a core.
+            compressor.set_parameter(CParameter::HashLog(12))?;
+            compressor.compress(plain)
+        }
         // This takes half the time, and the result is about as large as the small batches were.
         Codec::Lz4 => compress_lz4(plain, 8),
         Codec::None | Codec::Snappy => compress(plain, codec),

@@ -1,5 +1,5 @@
 //! Decompresses many small batches with one buffer and one context. For a batch of a few kilobytes, setting up a streaming decoder costs
-//! more than decoding. Must not accept a payload that `records::decompress` finds damaged.
+//! more than decoding. Must not accept a payload that Kafka finds damaged: lz4 and zstd have the C libraries of its Java client.
 
 use bytes::{Buf, Bytes};
 use zstd::zstd_safe::DCtx;
@@ -46,7 +46,8 @@ impl Inflater {
                     return None;
                 }
                 self.buffer.resize(BUFFER_BYTES, 0);
-                lz4_flex::block::decompress_into(block, &mut self.buffer).ok()
+                let room = i32::try_from(BUFFER_BYTES).ok()?;
+                lz4::block::decompress_to_buffer(block, Some(room), &mut self.buffer).ok()
             }
             Codec::Zstd => {
                 self.buffer.resize(BUFFER_BYTES, 0);

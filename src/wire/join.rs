@@ -24,7 +24,7 @@ pub fn join<'a>(
     let first = &run.first().filter(|_| run.len() > 1)?.header;
     let codec = first.codec().ok()?;
     let mut header = BatchHeader {
-        attributes: first.attributes & BatchHeader::CODEC_MASK,
+        attributes: first.codec_number(),
         producer_id: ProducerId::NONE,
         producer_epoch: ProducerEpoch(-1),
         base_sequence: -1,
@@ -77,19 +77,15 @@ pub fn join<'a>(
 
 /// The first batches without a gap that have the same codec, and at most `limit_bytes` together.
 fn run<'a>(batches: impl Iterator<Item = &'a RawBatch>, limit_bytes: usize) -> Vec<&'a RawBatch> {
-    let codec = |header: &BatchHeader| header.attributes & BatchHeader::CODEC_MASK;
     let mut run: Vec<&RawBatch> = Vec::new();
     let mut bytes = 0_usize;
     for batch in batches {
         let header = &batch.header;
         let follows = run.last().is_none_or(|last| {
-            last.header.end_offset() == header.base_offset && codec(&last.header) == codec(header)
+            last.header.end_offset() == header.base_offset && last.header.codec() == header.codec()
         });
-        let is_dense = i64::from(header.record_count) == i64::from(header.last_offset_delta) + 1;
-        let has_own_times = !header.has(BatchHeader::LOG_APPEND_TIME);
-        let has_data = !header.has(BatchHeader::CONTROL);
         bytes = bytes.saturating_add(header.size_bytes);
-        if !(follows && is_dense && has_own_times && has_data) || bytes > limit_bytes {
+        if !(follows && header.is_joinable()) || bytes > limit_bytes {
             break;
         }
         run.push(batch);

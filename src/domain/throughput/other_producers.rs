@@ -71,7 +71,7 @@ fn begin(due_at: &mut Duration, now: Duration) -> bool {
     is_due
 }
 
-/// What a mirror knows about other producers at the destination.
+/// The findings of a mirror about other producers at the destination.
 #[derive(Debug, Default)]
 pub(crate) struct OtherProducers {
     looks: BTreeMap<BrokerId, Looks>,

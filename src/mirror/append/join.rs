@@ -10,7 +10,7 @@ use super::lane::ProduceLane;
 use crate::domain::append::Span;
 use crate::domain::partition::Gate;
 use crate::domain::throughput::joining::{Cost, Facts, joins};
-use crate::domain::types::{BatchHeader, BrokerId, Codec};
+use crate::domain::types::{BrokerId, Codec};
 use crate::host::workers::{self, Pool};
 use crate::mirror::effects::{Effects, Step};
 use crate::mirror::keys::{LaneKey, PartitionKey};
@@ -25,7 +25,7 @@ use crate::wire::join::join;
 const JOINED_BYTES: usize = 1024 * 1024;
 
 /// The largest uncompressed batch that is joined. The copy of a larger batch costs about as much as the broker saves.
-const COPIED_BYTES: usize = 64 * 1024;
+const COPIED_BYTES: usize = 128 * 1024;
 
 /// The largest compressed batch that is joined. The cost follows its size, and the broker's gain does not.
 const RECOMPRESSED_BYTES: usize = 8 * 1024;
@@ -50,10 +50,6 @@ fn is_worth_joining(batch: &RawBatch) -> bool {
     }
 }
 
-fn codec_bits(batch: &RawBatch) -> i16 {
-    batch.header.attributes & BatchHeader::CODEC_MASK
-}
-
 /// The batches at the front of the queue that may be joined now.
 fn joinable(partition: &Partition) -> impl Iterator<Item = &RawBatch> {
     let may_join = partition.state().prefix().is_none() && partition.machine().may_join();
@@ -61,11 +57,11 @@ fn joinable(partition: &Partition) -> impl Iterator<Item = &RawBatch> {
         Gate::Bulk { end_offset } => end_offset,
         Gate::Open | Gate::Shut | Gate::Closing { .. } => i64::MAX,
     };
-    let codec = front(partition).map(|first| codec_bits(&first.batch));
+    let codec = front(partition).map(|first| first.batch.header.codec_number());
     partition.queue().batches().take_while(move |batch| {
         may_join
             && is_worth_joining(batch)
-            && Some(codec_bits(batch)) == codec
+            && Some(batch.header.codec_number()) == codec
             && batch.header.end_offset() <= end_offset
     })
 }
@@ -165,7 +161,7 @@ impl Joiner {
             return Some(first.span);
         }
         let waiting: usize = self.waiting.values().map(BTreeSet::len).sum();
-        let cost = self.costs.get(&codec_bits(&first.batch));
+        let cost = self.costs.get(&first.batch.header.codec_number());
         let facts = Facts {
             has_backlog: partition.unfetched() > 0
                 || partition.queue().is_backlog()
@@ -334,7 +330,7 @@ impl Joiner {
         };
         if let Some((batch, count)) = batch {
             self.costs
-                .entry(codec_bits(&batch))
+                .entry(batch.header.codec_number())
                 .or_default()
                 .add(cpu_time, count);
             // Offsets would not do: a queue that was dropped and fetched again may have other records at them.
@@ -474,8 +470,8 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn batches_are_joined_only_where_this_pays() {
         for (codec, bytes, batches) in [
-            (Codec::None, 60_000, 2),
-            (Codec::None, 100_000, 1),
+            (Codec::None, 130_000, 2),
+            (Codec::None, 140_000, 1),
             (Codec::Lz4, 4_000, 2),
             (Codec::Lz4, 9_000, 1),
             (Codec::Snappy, 4_000, 2),
