@@ -65,7 +65,7 @@
 //! | Producers write to the source after a stop | `sync/source_watch`; `domain/failover/forgotten_producers.rs` decides |
 //! | A switch proves that the copy is complete | `domain/failover/switch.rs`; `sync/switch` does its steps, `domain/shard/switches.rs` records them |
 //! | A gap is filled like a prefix | `mirror/gaps.rs`; `kafka/readers.rs` finds the groups that read the topic |
-//! | Holes of a compacted topic are filled in bulk | `domain/partition/bulk.rs` decides, `scans.rs` beside it waits for the cleaners; `mirror/partition/bulk.rs` writes the stages, `mirror/bulk` sends the requests; `wire/fillers.rs` makes the bytes |
+//! | Holes of a compacted topic are filled in bulk | `domain/partition/bulk.rs` decides, `scans.rs` beside it waits for the cleaners; `mirror/partition/bulk.rs` writes the stages, `mirror/bulk` sends the requests; `wire/fillers.rs` makes the bytes, on a worker (`mirror/bulk/encoder.rs`) |
 //! | The topic configs of a bulk fill | `domain/topics/cleaning.rs`; `sync/fill_configs.rs` sets them, `kafka/cleaner.rs` observes the brokers |
 //! | A partition leaves out offsets in a turn as a broker | `mirror/turns` gathers the partitions, `feed.rs` reads the source, `chunks.rs` makes the bytes; `mirror/partition/turn.rs` holds the partition still; `domain/partition/turn_failures.rs` pauses its turns |
 //! | A topic is created | `sync/topics/create.rs` |
@@ -203,7 +203,7 @@
 //! | clap | the command line | lexopt: help by hand |
 //! | comfy-table | tables of `check` and `verify` | tabled: more derive than needed |
 //! | crc32c | checksums of batches, in hardware, 30 GB/s | crc-fast: twice that, for what is never the bottleneck; crc: 0.6 GB/s |
-//! | flate2, lz4, lz4_flex, snap, zstd | records of batches that `verify` and alignment compare, and of those that are encoded anew, always through a bound; flate2 with zlib-rs; lz4 only encodes | ruzstd: a seventh of the speed; miniz_oxide: slower |
+//! | flate2, lz4, lz4_flex, snap, zstd | records of batches that `verify` and alignment compare, and of those that are encoded anew, always through a bound; flate2 with zlib-rs; lz4 (C) encodes, and decodes the small batches that are joined | ruzstd: a seventh of the speed; miniz_oxide: slower |
 //! | futures | `FuturesUnordered` as the event loop's list of waits | tokio's JoinSet: a task for each request |
 //! | http-body-util, hyper, hyper-util | a few paths over HTTP/1.1 | axum: 16 crates more for them |
 //! | indexmap, rustc-hash | tables of partitions that are read whole several times a second | `HashMap`: a cache miss for each partition |

@@ -432,6 +432,7 @@ impl Mirror {
                 self.appenders
                     .joined(*job, partitions, &mut self.memory, effects)
             }
+            Response::Encoded(key, filled) => self.appenders.encoder().ended(key, *filled, effects),
             Response::Produced(produced) => {
                 self.fetchers.wake_for_broker(produced.lane.broker);
                 self.appenders.produced(produced, partitions, cx, effects);
@@ -652,6 +653,7 @@ impl Mirror {
             }
         });
         self.bulks.tick(partitions, keys, cx, effects);
+        self.appenders.encoder().drop_unused(partitions);
         // Memory may have been freed without a response, or a partition given up.
         self.fetchers.wake_all();
         // The lease may have returned.

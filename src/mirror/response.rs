@@ -26,6 +26,7 @@ use crate::verify::PartitionReport;
 use crate::verify::alignment::Alignment;
 use crate::wire::batch::RawBatch;
 use crate::wire::error_code::ErrorCode;
+use crate::wire::fillers::Filled;
 use crate::wire::recode::{Piece, RecodeError};
 
 /// The end of a look for other producers at the destination.
@@ -47,6 +48,8 @@ pub(crate) enum Response {
     Fetched(Box<FetchEnd>),
     Recoded(Recoded),
     Joined(Box<Joined>),
+    /// A worker has encoded the next batch of a bulk fill.
+    Encoded(PartitionKey, Box<Option<Filled>>),
     Produced(Produced),
     Connected(LaneKey, Result<Connection, ConnectError>),
     /// The round trip of a ping; `None` if the broker did not respond.

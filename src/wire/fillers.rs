@@ -17,6 +17,9 @@ const OFFSETS: usize = 200_000;
 /// The maximum size of the source's records in one batch, before compression.
 const RECORD_BYTES: usize = 512 * 1024;
 
+/// The memory of [`fill`]: fillers and records, before and after compression.
+pub(crate) const WORK_BYTES: usize = 11 * OFFSETS + 2 * RECORD_BYTES;
+
 /// The time of fillers. A broker rolls a segment only for a batch that is later than its first batch.
 const TIMESTAMP: i64 = 0;
 
@@ -34,16 +37,16 @@ pub(crate) fn is_filler(record: &Record) -> bool {
 }
 
 /// The next offsets of the source's log.
-#[derive(Clone, Copy, Debug)]
-pub(crate) enum Part<'a> {
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Part {
     /// `epoch` is the source's leader epoch at the end of the hole.
     Hole { end_offset: i64, epoch: LeaderEpoch },
     /// A batch without holes, whose records have their own times.
-    Batch(&'a RawBatch),
+    Batch(RawBatch),
 }
 
 /// The place and the limits of a batch.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct FillOptions {
     pub(crate) first_offset: i64,
     /// The batch ends here at the latest. A hole is cut, and a batch of the source is left out.
@@ -65,7 +68,7 @@ pub(crate) struct Filled {
 ///
 /// kafka-go stops for ever at the end of a segment whose last batch is compressed and has lost its last offsets, or is empty. So a
 /// compressed batch never has fillers behind its records, and the last hole goes uncompressed with the records in front of it.
-pub(crate) fn fill(parts: &[Part<'_>], mut options: FillOptions) -> Option<Filled> {
+pub(crate) fn fill(parts: &[Part], mut options: FillOptions) -> Option<Filled> {
     let fits = |filled: &Filled, options: FillOptions| {
         filled.batch.header.size_bytes <= options.batch_bytes
     };
@@ -94,7 +97,7 @@ pub(crate) fn fill(parts: &[Part<'_>], mut options: FillOptions) -> Option<Fille
 }
 
 /// If the fill up to `end_offset` ends with a hole: the offsets of this hole and of the batch in front of it.
-fn last_hole(parts: &[Part<'_>], end_offset: i64) -> Option<Range<i64>> {
+fn last_hole(parts: &[Part], end_offset: i64) -> Option<Range<i64>> {
     let (parts, end) = match parts {
         [front @ .., Part::Batch(last)] if last.header.end_offset() > end_offset => {
             (front, last.header.base_offset.min(end_offset))
@@ -112,12 +115,7 @@ fn last_hole(parts: &[Part<'_>], end_offset: i64) -> Option<Range<i64>> {
 }
 
 /// `codec` is zstd or none.
-fn encode(
-    parts: &[Part<'_>],
-    options: FillOptions,
-    end_offset: i64,
-    codec: Codec,
-) -> Option<Filled> {
+fn encode(parts: &[Part], options: FillOptions, end_offset: i64, codec: Codec) -> Option<Filled> {
     let mut header = BatchHeader {
         base_offset: options.first_offset,
         partition_leader_epoch: LeaderEpoch::NONE,
@@ -152,7 +150,7 @@ fn encode(
                 fillers = fillers.saturating_add(end.abs_diff(next));
                 (end, TIMESTAMP, epoch)
             }
-            Part::Batch(batch)
+            Part::Batch(ref batch)
                 if batch.header.base_offset == next && batch.header.end_offset() <= end_offset =>
             {
                 let before = plain.len();
@@ -219,9 +217,7 @@ fn put_batch(
     room_bytes: usize,
 ) -> Option<()> {
     let header = &batch.header;
-    let is_dense = i64::from(header.record_count) == i64::from(header.last_offset_delta) + 1;
-    let is_plain = !header.has(BatchHeader::LOG_APPEND_TIME) && !header.has(BatchHeader::CONTROL);
-    if !is_dense || !is_plain || header.size_bytes > room_bytes {
+    if !header.is_joinable() || header.size_bytes > room_bytes {
         return None;
     }
     let records = decompress(batch.payload(), header.codec().ok()?, room_bytes).ok()?;
@@ -263,7 +259,7 @@ mod tests {
         encode_raw_batch(&records, offsets.start, &options).unwrap()
     }
 
-    fn hole(end_offset: i64) -> Part<'static> {
+    fn hole(end_offset: i64) -> Part {
         Part::Hole {
             end_offset,
             epoch: LeaderEpoch(4),
@@ -287,9 +283,9 @@ mod tests {
         );
         let parts = [
             hole(200),
-            Part::Batch(&one),
+            Part::Batch(one.clone()),
             hole(9_000),
-            Part::Batch(&other),
+            Part::Batch(other.clone()),
             hole(9_010),
         ];
         let filled = fill(&parts, OPTIONS).unwrap();
@@ -310,11 +306,11 @@ mod tests {
             [200..201, 300..301, 400..403].map(|offsets| batch(offsets, Codec::Lz4));
         let parts = [
             hole(200),
-            Part::Batch(&first),
+            Part::Batch(first.clone()),
             hole(300),
-            Part::Batch(&second),
+            Part::Batch(second.clone()),
             hole(400),
-            Part::Batch(&kept),
+            Part::Batch(kept.clone()),
         ];
         // The fill ends at the batch that is kept back, or inside of it.
         for (parts, end_offset) in [(&parts[..5], 400), (&parts[..], 402)] {
@@ -341,7 +337,7 @@ mod tests {
     #[test]
     fn a_batch_ends_at_its_limits() {
         let one = batch(200..210, Codec::Lz4);
-        let parts = [hole(200), Part::Batch(&one), hole(i64::MAX)];
+        let parts = [hole(200), Part::Batch(one.clone()), hole(i64::MAX)];
         for (end_offset, expected) in [(150, 150), (209, 200), (210, 210), (5_000, 200)] {
             let options = FillOptions {
                 end_offset,
@@ -366,11 +362,11 @@ mod tests {
     #[test]
     fn a_single_batch_without_a_hole_is_not_encoded_again() {
         let one = batch(100..110, Codec::None);
-        assert!(fill(&[Part::Batch(&one)], OPTIONS).is_none());
+        assert!(fill(&[Part::Batch(one.clone())], OPTIONS).is_none());
         let options = FillOptions {
             end_offset: 110,
             ..OPTIONS
         };
-        assert!(fill(&[Part::Batch(&one), hole(200)], options).is_none());
+        assert!(fill(&[Part::Batch(one.clone()), hole(200)], options).is_none());
     }
 }

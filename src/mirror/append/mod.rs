@@ -19,11 +19,10 @@ use rustc_hash::FxHashMap;
 use tokio::time::Instant;
 
 pub(super) use self::errors::{failed, foreign_writer_read};
-use self::join::Joiner;
 use self::lane::ProduceLane;
 pub(super) use self::leaders::{follow_leaders, give_up_responses, resumed};
 pub(super) use self::markers::Markers;
-use self::produce::REQUEST_BYTES;
+use self::produce::{Jobs, REQUEST_BYTES};
 pub(super) use self::reads::{Reads, log_end_read, read_producer_expiration};
 use super::bulk;
 use super::context::Context;
@@ -48,7 +47,7 @@ pub(super) struct Appenders {
     due: BTreeSet<LaneKey>,
     rate_limit: RateLimit,
     empties: Empties,
-    joiner: Joiner,
+    jobs: Jobs,
     others: OtherProducers,
 }
 
@@ -62,7 +61,7 @@ impl Appenders {
                 cx.parts.config.append.max_bytes_per_second,
             ),
             empties: Empties::default(),
-            joiner: Joiner::default(),
+            jobs: Jobs::default(),
             others: OtherProducers::default(),
         }
     }
@@ -151,7 +150,7 @@ impl Appenders {
                 let request_bytes = self.rate_limit.request_bytes(REQUEST_BYTES);
                 let draft = produce::draft(
                     lane,
-                    &mut self.joiner,
+                    &mut self.jobs,
                     request_bytes,
                     partitions,
                     memory,
@@ -174,13 +173,12 @@ impl Appenders {
                     break;
                 }
                 self.rate_limit.count(bytes);
-                // Other work comes first. The response wakes the lane again.
-                if draft.has_encoded {
-                    break;
-                }
             }
         }
-        let released = self.joiner.start(&self.lanes, partitions, memory, effects);
+        let released = self
+            .jobs
+            .joiner
+            .start(&self.lanes, partitions, memory, effects);
         if !released.is_empty() {
             partitions.each(&released, |partition| self.list(partition, cx));
             self.send(partitions, memory, cx, effects);
@@ -194,7 +192,11 @@ impl Appenders {
         memory: &mut Memory,
         effects: &mut Effects,
     ) {
-        self.joiner.ended(joined, partitions, memory, effects);
+        self.jobs.joiner.ended(joined, partitions, memory, effects);
+    }
+
+    pub(super) fn encoder(&mut self) -> &mut bulk::Encoder {
+        &mut self.jobs.encoder
     }
 
     pub(super) fn produced(
@@ -325,7 +327,7 @@ mod tests {
         } = &mut harness.mirror;
         produce::draft(
             appenders.lanes.get_mut(&key).unwrap(),
-            &mut appenders.joiner,
+            &mut appenders.jobs,
             REQUEST_BYTES,
             partitions,
             memory,

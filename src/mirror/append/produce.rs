@@ -15,7 +15,7 @@ use crate::domain::error_chain::chain;
 use crate::domain::types::TopicId;
 use crate::kafka::append::classify;
 use crate::kafka::connection::{Connection, RequestError};
-use crate::mirror::bulk::{Front, bulk_next};
+use crate::mirror::bulk::{Encoder, Front, bulk_next};
 use crate::mirror::context::Context;
 use crate::mirror::effects::Effects;
 use crate::mirror::keys::{LaneKey, PartitionKey};
@@ -44,14 +44,19 @@ pub(super) struct Draft {
     pub(super) replicated: Request,
     /// Partitions whose next entry is a hole.
     pub(super) holes: Vec<PartitionKey>,
-    /// A batch of a bulk fill was encoded for it.
-    pub(super) has_encoded: bool,
+}
+
+/// The batches that workers prepare for all lanes.
+#[derive(Debug, Default)]
+pub(super) struct Jobs {
+    pub(super) joiner: Joiner,
+    pub(super) encoder: Encoder,
 }
 
 /// Takes the next batch of every listed partition that may send a batch.
 pub(super) fn draft(
     lane: &mut ProduceLane,
-    joiner: &mut Joiner,
+    Jobs { joiner, encoder }: &mut Jobs,
     request_bytes: usize,
     partitions: &mut Partitions,
     memory: &mut Memory,
@@ -92,9 +97,8 @@ pub(super) fn draft(
             partition.drive(effects, AppendMachine::leader_moved);
             continue;
         }
-        match bulk_next(partition, memory, broker, !draft.has_encoded, cx, effects) {
+        match bulk_next(partition, memory, broker, encoder, cx, effects) {
             Front::Plain => {}
-            Front::Encoded => draft.has_encoded = true,
             Front::Later => {
                 again.push(key);
                 continue;

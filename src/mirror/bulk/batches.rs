@@ -5,36 +5,32 @@ use std::sync::Arc;
 
 use tracing::warn;
 
+use super::encoder::{Encoder, Encoding, entries};
 use crate::domain::partition::Gate;
 use crate::domain::types::BrokerId;
 use crate::mirror::context::Context;
 use crate::mirror::effects::Effects;
 use crate::mirror::memory::Memory;
 use crate::mirror::partition::{Entry, Partition, Queued};
-use crate::wire::fillers::{FillOptions, Part, fill};
+use crate::wire::fillers::FillOptions;
 
-/// The maximum number of entries in one batch. A queue without holes is searched this far for each request.
-const ENTRIES: usize = 4_096;
-
-/// What a lane does with the front of a queue.
+/// The action of a lane for the front of a queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Front {
     /// It appends the entry as usual.
     Plain,
-    /// It appends the batch that was just encoded.
-    Encoded,
     /// It comes back to the partition in its next round.
     Later,
     /// Nothing. A response or the next tick lists the partition again.
     Held,
 }
 
-/// Prepares the front of the queue for the next request. Encoding takes milliseconds, so a lane `may_encode` once in a round.
+/// Prepares the front of the queue for the next request.
 pub(crate) fn bulk_next(
     partition: &mut Partition,
     memory: &mut Memory,
     broker: BrokerId,
-    may_encode: bool,
+    encoder: &mut Encoder,
     cx: &Context,
     effects: &mut Effects,
 ) -> Front {
@@ -48,32 +44,29 @@ pub(crate) fn bulk_next(
     let Some(first_offset) = machine.cursor().filter(|cursor| *cursor < end_offset) else {
         return Front::Held;
     };
-    let entries = || {
-        let entries = queue.entries().take(ENTRIES);
-        entries.take_while(move |entry| entry.first_offset() < end_offset)
-    };
     let plain = match queue.next_span() {
         Some(span) if span.end_offset <= end_offset => Front::Plain,
         Some(_) | None => Front::Held,
     };
     let is_encoded = matches!(queue.front(), Some(Entry::Batch(first)) if first.fillers > 0);
-    if is_encoded || !entries().any(|entry| matches!(entry, Entry::Hole(_))) {
+    if is_encoded || !entries(partition, end_offset).any(|entry| matches!(entry, Entry::Hole(_))) {
         return plain;
     }
     let continues = queue.front().map(Entry::first_offset) == Some(first_offset);
     if !continues || machine.in_flight() > 0 || !may_fill(partition, cx) {
         return Front::Held;
     }
-    if !may_encode {
-        return Front::Later;
-    }
     let options = FillOptions {
         first_offset,
         end_offset,
         batch_bytes: machine.config().max_batch_bytes,
     };
-    let parts: Vec<_> = entries().map(part).collect();
-    let Some(filled) = fill(&parts, options) else {
+    let filled = match encoder.next(partition, options, broker, memory, effects) {
+        Encoding::Waiting => return Front::Later,
+        Encoding::Running => return Front::Held,
+        Encoding::Done(filled) => filled,
+    };
+    let Some(filled) = filled else {
         if queue.next_hole().is_some() {
             refused(partition, "no filler fits into max.message.bytes", cx);
         }
@@ -84,17 +77,7 @@ pub(crate) fn bulk_next(
     // The machine takes the refusal of a single batch for the fault of a record, and fails.
     (queued.span.batches, queued.fillers) = (filled.batches.max(2), filled.fillers);
     partition.queue_mut().replace_front(queued);
-    Front::Encoded
-}
-
-fn part(entry: &Entry) -> Part<'_> {
-    match entry {
-        Entry::Batch(queued) => Part::Batch(&queued.batch),
-        Entry::Hole(hole) => Part::Hole {
-            end_offset: hole.end_offset,
-            epoch: hole.epoch,
-        },
-    }
+    Front::Plain
 }
 
 /// The next owner could not tell a filled gap from a hole, so the gap is recorded first.

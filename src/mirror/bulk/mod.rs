@@ -3,6 +3,7 @@
 
 mod batches;
 mod check;
+mod encoder;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Range;
@@ -15,6 +16,7 @@ use tracing::{info, warn};
 
 pub(super) use self::batches::{Front, bulk_next, refused};
 use self::check::{Candidate, check, known_obstacle};
+pub(super) use self::encoder::Encoder;
 use super::context::Context;
 use super::effects::{Effects, Step};
 use super::keys::{PartitionKey, Tag};

@@ -434,7 +434,12 @@ impl Harness {
         // A poll may end before it has reached all requests.
         let mut responses =
             (0..100).filter_map(|_| self.mirror.effects.next_response().now_or_never().flatten());
-        responses.find(|response| matches!(response, Response::Recoded(_) | Response::Joined(_)))
+        responses.find(|response| {
+            matches!(
+                response,
+                Response::Recoded(_) | Response::Joined(_) | Response::Encoded(..)
+            )
+        })
     }
 
     /// Time goes by, and timers fire in time.

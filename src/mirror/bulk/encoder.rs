@@ -1,0 +1,220 @@
+//! Has workers encode the batches of bulk fills, and keeps each result until a lane takes it. Must not change a queue.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use crate::domain::partition::Gate;
+use crate::domain::types::BrokerId;
+use crate::host::workers::{self, Pool};
+use crate::mirror::effects::{Effects, Step};
+use crate::mirror::keys::PartitionKey;
+use crate::mirror::memory::{Held, Memory};
+use crate::mirror::partition::{Entry, Partition, Partitions};
+use crate::mirror::response::Response;
+use crate::wire::fillers::{FillOptions, Filled, Part, WORK_BYTES, fill};
+
+/// The maximum number of entries in one batch. A queue without holes is searched this far for each request.
+const ENTRIES: usize = 4_096;
+
+/// The entries that the next batch of a fill up to `end_offset` can have.
+pub(super) fn entries(partition: &Partition, end_offset: i64) -> impl Iterator<Item = &Entry> {
+    let entries = partition.queue().entries().take(ENTRIES);
+    entries.take_while(move |entry| entry.first_offset() < end_offset)
+}
+
+fn part(entry: &Entry) -> Part {
+    match entry {
+        Entry::Batch(queued) => Part::Batch(queued.batch.clone()),
+        Entry::Hole(hole) => Part::Hole {
+            end_offset: hole.end_offset,
+            epoch: hole.epoch,
+        },
+    }
+}
+
+/// The state of a partition's next batch.
+#[derive(Debug)]
+pub(super) enum Encoding {
+    /// No worker or no memory is free.
+    Waiting,
+    /// The end of the job lists the partition again.
+    Running,
+    /// The result of [`fill`].
+    Done(Option<Filled>),
+}
+
+#[derive(Debug)]
+struct Job {
+    broker: BrokerId,
+    options: FillOptions,
+    parts: Arc<[Part]>,
+    encoding: Encoding,
+    _work: Held,
+}
+
+impl Job {
+    fn is_running(&self) -> bool {
+        matches!(self.encoding, Encoding::Running)
+    }
+
+    /// False if the queue was dropped since the job began, and does not have the same records again.
+    fn is_current(&self, partition: &Partition) -> bool {
+        let mut queued = entries(partition, self.options.end_offset).map(part);
+        (self.parts.iter()).all(|part| queued.next().as_ref() == Some(part))
+    }
+}
+
+/// The jobs of a mirror. Each destination broker has its own limit, so results that wait for a slow broker delay no other broker.
+#[derive(Debug, Default)]
+pub(crate) struct Encoder {
+    jobs: BTreeMap<PartitionKey, Job>,
+}
+
+impl Encoder {
+    /// Takes the batch for the front of the partition's queue, or starts its job.
+    pub(super) fn next(
+        &mut self,
+        partition: &Partition,
+        options: FillOptions,
+        broker: BrokerId,
+        memory: &mut Memory,
+        effects: &mut Effects,
+    ) -> Encoding {
+        let key = partition.key();
+        if self.jobs.get(&key).is_some_and(Job::is_running) {
+            return Encoding::Running;
+        }
+        if let Some(job) = self.jobs.remove(&key)
+            && job.options == options
+            && job.is_current(partition)
+        {
+            return job.encoding;
+        }
+        // The first job needs no free memory, because only its batch frees the queue.
+        let others = self
+            .jobs
+            .values()
+            .filter(|job| job.broker == broker)
+            .count();
+        if others >= workers::count() || others > 0 && !memory.has_room_for_poll(broker, WORK_BYTES)
+        {
+            return Encoding::Waiting;
+        }
+        let parts: Arc<[Part]> = entries(partition, options.end_offset).map(part).collect();
+        let input = Arc::clone(&parts);
+        effects.send(async move {
+            let ended = workers::run(Pool::Backlog, move || fill(&input, options)).await;
+            Response::Encoded(key, Box::new(ended.and_then(|(filled, _)| filled)))
+        });
+        // Long polls keep their memory.
+        let spare_bytes = (memory.free_bytes(broker)).saturating_sub(2 * memory.poll_bytes());
+        let job = Job {
+            broker,
+            options,
+            parts,
+            encoding: Encoding::Running,
+            _work: memory.hold(broker, WORK_BYTES.min(spare_bytes)),
+        };
+        self.jobs.insert(key, job);
+        Encoding::Running
+    }
+
+    pub(crate) fn ended(
+        &mut self,
+        key: PartitionKey,
+        filled: Option<Filled>,
+        effects: &mut Effects,
+    ) {
+        if let Some(job) = self.jobs.get_mut(&key) {
+            job.encoding = Encoding::Done(filled);
+            effects.step(key, Step::Append);
+        }
+    }
+
+    /// Frees the results of partitions that cannot append them now, so that other partitions get their turn.
+    pub(crate) fn drop_unused(&mut self, partitions: &Partitions) {
+        self.jobs.retain(|key, job| {
+            job.is_running()
+                || partitions.get(*key).is_some_and(|partition| {
+                    matches!(partition.bulk().gate(), Gate::Bulk { .. })
+                        && partition.may_append()
+                        && partition.machine().cursor() == Some(job.options.first_offset)
+                        && job.is_current(partition)
+                })
+        });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::domain::types::LeaderEpoch;
+    use crate::mirror::tests::Harness;
+
+    fn next(
+        encoder: &mut Encoder,
+        harness: &mut Harness,
+        key: PartitionKey,
+        end_offset: i64,
+    ) -> Encoding {
+        let options = FillOptions {
+            first_offset: 10,
+            end_offset,
+            batch_bytes: 1 << 20,
+        };
+        let mirror = &mut harness.mirror;
+        let partition = mirror.partitions.get(key).unwrap();
+        encoder.next(
+            partition,
+            options,
+            BrokerId(1),
+            &mut mirror.memory,
+            &mut mirror.effects,
+        )
+    }
+
+    fn end_job(encoder: &mut Encoder, harness: &mut Harness) {
+        let Some(Response::Encoded(key, filled)) = harness.job_result() else {
+            panic!("no job");
+        };
+        encoder.ended(key, *filled, &mut harness.mirror.effects);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_batch_is_encoded_again_if_its_hole_or_its_end_has_changed() {
+        for (hole_end, end_offset, jobs, fillers) in
+            [(50, 99, 1, 40), (30, 99, 2, 20), (50, 15, 2, 5)]
+        {
+            let (mut harness, mut encoder) = (Harness::new(), Encoder::default());
+            let key = harness.mirroring(10);
+            harness.partition(key).push_hole(50, LeaderEpoch(1));
+            next(&mut encoder, &mut harness, key, 99);
+            harness.partition(key).drop_queue();
+            harness.partition(key).push_hole(hole_end, LeaderEpoch(1));
+            for _ in 0..jobs {
+                let found = next(&mut encoder, &mut harness, key, end_offset);
+                assert!(matches!(found, Encoding::Running), "{found:?}");
+                end_job(&mut encoder, &mut harness);
+            }
+            let found = next(&mut encoder, &mut harness, key, end_offset);
+            assert!(
+                matches!(&found, Encoding::Done(Some(one)) if one.fillers == fillers),
+                "{found:?}"
+            );
+            assert!(encoder.jobs.is_empty());
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_result_without_a_fill_is_freed_and_a_running_job_is_not() {
+        let (mut harness, mut encoder) = (Harness::new(), Encoder::default());
+        let key = harness.mirroring(10);
+        harness.partition(key).push_hole(50, LeaderEpoch(1));
+        next(&mut encoder, &mut harness, key, 99);
+        encoder.drop_unused(&harness.mirror.partitions);
+        assert_eq!(encoder.jobs.len(), 1);
+        end_job(&mut encoder, &mut harness);
+        encoder.drop_unused(&harness.mirror.partitions);
+        assert!(encoder.jobs.is_empty());
+    }
+}
