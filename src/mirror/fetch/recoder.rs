@@ -24,8 +24,9 @@ const RATIO: usize = 8;
 /// The room for the decompressed records of even the smallest batch.
 const SMALLEST_ROOM: usize = 64 * 1024;
 
-/// A job with more bytes is a backlog, even if its partition keeps up.
-const CURRENT_BYTES: usize = 128 * 1024;
+/// The size of a job. The results of a large job would reach the broker all at once, and other partitions would wait behind them. A
+/// response with more bytes is a backlog, even if its partition keeps up.
+const JOB_BYTES: usize = 128 * 1024;
 
 /// The next offsets of a response.
 #[derive(Debug)]
@@ -57,7 +58,24 @@ impl Part {
     }
 }
 
-/// The response for one partition.
+/// Splits the response for a partition into the parts of each job.
+fn split(parts: Vec<Part>) -> Vec<Vec<Part>> {
+    let (mut jobs, mut job, mut bytes) = (Vec::new(), Vec::new(), 0_usize);
+    for part in parts {
+        if matches!(part, Part::Recode(..)) {
+            if bytes > 0 && bytes.saturating_add(part.size_bytes()) > JOB_BYTES {
+                jobs.push(std::mem::take(&mut job));
+                bytes = 0;
+            }
+            bytes = bytes.saturating_add(part.size_bytes());
+        }
+        job.push(part);
+    }
+    jobs.push(job);
+    jobs
+}
+
+/// Some offsets of the response for a partition.
 #[derive(Debug)]
 struct Job {
     id: u64,
@@ -100,33 +118,36 @@ impl Recoder {
         held: &Arc<Held>,
         broker: BrokerId,
     ) {
-        let Some(end) = parts.last().map(Part::end) else {
-            return;
-        };
-        self.last_id = self.last_id.wrapping_add(1);
-        let (id, first_offset) = (self.last_id, partition.queue().reading().offset);
-        let sizes = || parts.iter().map(Part::size_bytes);
-        let (bytes, largest): (usize, _) = (sizes().sum(), sizes().max().unwrap_or(0));
-        partition.queue_mut().await_job(id, end, bytes);
-        let room_bytes = largest.saturating_mul(RATIO).max(SMALLEST_ROOM);
-        let (pool, jobs) = match partition.unfetched() > 0 || bytes > CURRENT_BYTES {
+        let all_bytes: usize = parts.iter().map(Part::size_bytes).sum();
+        let (pool, jobs) = match partition.unfetched() > 0 || all_bytes > JOB_BYTES {
             true => (Pool::Backlog, &mut self.backlog),
             false => (Pool::Current, &mut self.current),
         };
-        jobs.push_back(Job {
-            id,
-            key: partition.key(),
-            broker,
-            first_offset,
-            parts,
-            held: Arc::clone(held),
-            pool,
-            room_bytes: Some(room_bytes),
-            work_bytes: room_bytes
-                .saturating_mul(2)
-                .saturating_add(largest)
-                .saturating_add(bytes),
-        });
+        for parts in split(parts) {
+            let Some(end) = parts.last().map(Part::end) else {
+                return;
+            };
+            self.last_id = self.last_id.wrapping_add(1);
+            let (id, first_offset) = (self.last_id, partition.queue().reading().offset);
+            let sizes = || parts.iter().map(Part::size_bytes);
+            let (bytes, largest): (usize, _) = (sizes().sum(), sizes().max().unwrap_or(0));
+            partition.queue_mut().await_job(id, end, bytes);
+            let room_bytes = largest.saturating_mul(RATIO).max(SMALLEST_ROOM);
+            jobs.push_back(Job {
+                id,
+                key: partition.key(),
+                broker,
+                first_offset,
+                parts,
+                held: Arc::clone(held),
+                pool,
+                room_bytes: Some(room_bytes),
+                work_bytes: room_bytes
+                    .saturating_mul(2)
+                    .saturating_add(largest)
+                    .saturating_add(bytes),
+            });
+        }
     }
 
     /// Starts jobs while workers and memory are free. One job of each pool runs in any case, because only its end frees its response.
@@ -313,6 +334,10 @@ mod tests {
 
     /// A batch from `base_offset` on, with records of `bytes` at `offsets`.
     fn batch(base_offset: i64, offsets: &[i64], bytes: usize) -> RawBatch {
+        encoded(base_offset, offsets, bytes, Codec::Zstd)
+    }
+
+    fn encoded(base_offset: i64, offsets: &[i64], bytes: usize, codec: Codec) -> RawBatch {
         let record = |offset: &i64| Record {
             offset: *offset,
             timestamp: 0,
@@ -321,7 +346,7 @@ mod tests {
             headers: Vec::new(),
         };
         let records: Vec<_> = offsets.iter().map(record).collect();
-        encode_raw_batch(&records, base_offset, &BatchOptions::plain(Codec::Zstd)).unwrap()
+        encode_raw_batch(&records, base_offset, &BatchOptions::plain(codec)).unwrap()
     }
 
     /// Takes a response, and returns the result of its job without handling it.
@@ -366,6 +391,20 @@ mod tests {
             ]
         );
         assert_eq!(harness.partition(key).queue().reading().offset, 17);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_first_batches_of_a_large_response_do_not_wait_for_the_last() {
+        let mut harness = Harness::new();
+        let key = harness.mirroring(10);
+        let batches = [10, 12, 14].map(|base| encoded(base, &[base + 1], 50_000, Codec::None));
+        let first = fetched(&mut harness, key, batches.into()).unwrap();
+        harness.handle(first);
+        let all = [11, 12, 13, 14, 15, 16].map(|end| (end, end % 2 == 0));
+        assert_eq!(shape(&mut harness, key), all[..4]);
+        let second = harness.job_result().unwrap();
+        harness.handle(second);
+        assert_eq!(shape(&mut harness, key), all);
     }
 
     #[tokio::test(start_paused = true)]
