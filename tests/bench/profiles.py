@@ -202,7 +202,7 @@ def beside_a_backlog(options, pair, name):
     seconds_until(process, log, RESTING, options.partitions)
     backlog = produce(options, pair.source)
     wanted, ends = pair.source.ends(options.partitions).look(), pair.destination.ends(options.partitions)
-    live.warm_up(20_000)
+    live.warm_up(60_000)
     times = []
 
     def copy():
@@ -212,7 +212,7 @@ def beside_a_backlog(options, pair, name):
         times.append(time.monotonic())
         wait_until(f"the copy of {name} (see {log})", DEADLINE, lambda: ends.drop_complete(wanted), 0.05)
         times.append(time.monotonic())
-    _, records = live.measure(copy)
+    written, records = live.measure(copy)
     quiet_until, first_at, last_at = times
     quiet = [later for at, later in records if at < quiet_until]
     busy = [later for at, later in records if first_at <= at <= last_at]
@@ -224,6 +224,7 @@ def beside_a_backlog(options, pair, name):
     for label, added in ("no backlog", quiet), ("beside the backlog", busy):
         say(f"{label:<22}{milliseconds(added, 0.5):11.1f}{milliseconds(added, 0.99):9.1f}{1000 * max(added):13.1f}{len(added):10}")
     say(f"{name}, beside the backlog / no backlog: p99 {milliseconds(busy, 0.99) / milliseconds(quiet, 0.99):.1f}")
+    say(f"p99 of the producer at the source: {milliseconds(written, 0.99):.1f} ms")
 
 
 def memory(options, directory):
@@ -281,9 +282,11 @@ def first_start(options, directory):
         ports, leaders = clients[pair.source.ports[0]].metadata(topic)
         for partition, leader in leaders.items():
             clients[ports[leader]].produce(topic, partition, batch)
+    before = pair.source.cpu(), pair.destination.cpu()
     process, log = pair.start("truemirror", "idle-.*")
     ours = seconds_until(process, log, "mirroring", count)
-    say(f"all are MIRRORING after {ours:.1f} s; truemirror used {cpu_seconds(process.pid):.1f} CPU s")
+    say(f"all are MIRRORING after {ours:.1f} s; truemirror used {cpu_seconds(process.pid):.1f} CPU s, "
+        f"the source {pair.source.cpu() - before[0]:.1f}, the destination {pair.destination.cpu() - before[1]:.1f}")
     say(f"first start / the brokers alone: {ours / alone:.2f}")
     pair.expect_equal("idle-.*")
     return pair, process, log, count

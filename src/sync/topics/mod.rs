@@ -48,7 +48,7 @@ use self::context::Context;
 use self::describe::count;
 use self::events::{Effect, Effects, Event, Listing, ListingError, StepResult, Work};
 use self::failed_over::FailedOver;
-use self::schedule::{RETRIES, Schedule, source_timeout};
+use self::schedule::{Publication, RETRIES, Schedule, source_timeout};
 use self::selection::Selection;
 use self::source_id::SourceId;
 use self::source_states::SourceStates;
@@ -173,8 +173,7 @@ struct TopicReconciler {
     others: BTreeMap<BrokerId, Vec<TopicPartition>>,
     /// Every topic was listed once: the assignment of partitions may rely on `sets`.
     known: bool,
-    /// Until this time, prepared and held topics wait to be published together. Publishing reads all topics.
-    publish_at: Instant,
+    publication: Publication,
     has_unpublished: bool,
 }
 
@@ -227,7 +226,7 @@ impl TopicReconciler {
             running: FuturesUnordered::new(),
             others: BTreeMap::new(),
             known: false,
-            publish_at: Instant::now(),
+            publication: Publication::new(Duration::ZERO, 0),
             has_unpublished: false,
         }
     }
@@ -240,6 +239,7 @@ impl TopicReconciler {
         let mut loaded = self.context.states.watch_loaded();
         loop {
             let (round, check) = self.schedule.timers();
+            let publish_at = self.publish_at();
             tokio::select! {
                 topic = hold_wanted.recv(), if is_open => match topic {
                     Some(topic) => self.on_hold_request(&topic),
@@ -253,7 +253,7 @@ impl TopicReconciler {
                 () = sleep_until(round.unwrap_or_else(Instant::now)), if round.is_some() => self.start_round(),
                 Ok(()) = states.changed(), if check.is_none() => self.schedule.check_after(CHECK_PAUSE),
                 () = sleep_until(check.unwrap_or_else(Instant::now)), if check.is_some() => self.check_states(),
-                () = sleep_until(self.publish_at), if self.has_unpublished => self.publish(),
+                () = sleep_until(publish_at), if self.has_unpublished => self.publish(),
                 // Earlier rounds could do nothing.
                 () = model.until_loaded(), if !is_read => {
                     is_read = true;
@@ -342,6 +342,7 @@ impl TopicReconciler {
         let may_wait = matches!(
             event,
             Event::StepEnded(_, StepResult::Prepared(_, Ok(_)) | StepResult::Held(Ok(_)))
+                | Event::Claimed(..)
         );
         match event {
             Event::Listed(source, destination) => self.on_listings(&source, &destination)?,
@@ -394,7 +395,7 @@ impl TopicReconciler {
                 self.effects.push(source_states::next_change(changes));
             }
         }
-        if may_wait && Instant::now() < self.publish_at {
+        if may_wait && Instant::now() < self.publish_at() {
             self.has_unpublished = true;
         } else {
             self.publish();
@@ -571,6 +572,10 @@ impl TopicReconciler {
             self.schedule.round_within(Duration::ZERO);
         }
         if let Some(pause) = self.additions.update(context) {
+            // A stop waits for these topics.
+            if self.has_unpublished {
+                self.publish();
+            }
             self.schedule.round_within(pause);
             self.schedule.check_after(CHECK_PAUSE);
             if context.coordinates() && self.known {
@@ -634,12 +639,19 @@ impl TopicReconciler {
             others: self.others.clone(),
             outdated: self.topics.names(Topic::is_outdated).collect(),
         };
+        let counts = set.topics.values().map(|entry| entry.partitions);
+        let partitions = counts.fold(0, i32::saturating_add);
         if **self.sets.borrow() != set {
             self.sets.send_replace(Arc::new(set));
             self.set_metadata_topics();
         }
         self.has_unpublished = false;
-        self.publish_at = Instant::now() + begun.elapsed() * 10;
+        self.publication = Publication::new(begun.elapsed(), partitions);
+    }
+
+    /// Until this time, prepared and held topics wait to be published together.
+    fn publish_at(&self) -> Instant {
+        self.publication.next_at(self.steps.has_waiting())
     }
 
     /// Limits the metadata of both clusters to the mirror's topics. A listing brings all topics.

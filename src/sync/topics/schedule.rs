@@ -1,4 +1,4 @@
-//! When the reconciler lists both clusters, and when it checks the state topic. Must not wait.
+//! When the reconciler lists both clusters, checks the state topic and publishes its topics. Must not wait.
 
 use std::time::Duration;
 
@@ -83,6 +83,36 @@ impl Schedule {
     }
 }
 
+/// The pause between two publications in a burst of topics: for each published partition, and at most.
+const BURST_PAUSE: Duration = Duration::from_millis(4);
+const LONGEST_BURST_PAUSE: Duration = Duration::from_secs(5);
+
+/// The last publication of the topics.
+#[derive(Debug)]
+pub(super) struct Publication {
+    at: Instant,
+    took: Duration,
+    partitions: u32,
+}
+
+impl Publication {
+    pub(super) fn new(took: Duration, partitions: i32) -> Self {
+        Self {
+            at: Instant::now(),
+            took,
+            partitions: partitions.unsigned_abs(),
+        }
+    }
+
+    /// The earliest time of the next publication. Each publication reads all topics, and the group then assigns all partitions again. So the
+    /// pause grows with the partitions while `more_follow`.
+    pub(super) fn next_at(&self, more_follow: bool) -> Instant {
+        let partitions = if more_follow { self.partitions } else { 0 };
+        let burst = (BURST_PAUSE * partitions).min(LONGEST_BURST_PAUSE);
+        self.at + burst.max(self.took * 10)
+    }
+}
+
 /// The time limit for listing the source. No partition has an owner before the topics are known, so a stop waits for this listing: it
 /// must not wait longer than for any silent source. Later listings give a slow source the whole `request_timeout`.
 pub(super) fn source_timeout(is_known: bool, source: &ContactView) -> Duration {
@@ -99,6 +129,20 @@ pub(super) fn source_timeout(is_known: bool, source: &ContactView) -> Duration {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_a_burst_of_topics_delays_the_next_publication() {
+        for (partitions, more_follow, millis) in [
+            (0, true, 10),
+            (50, true, 200),
+            (i32::MAX, true, 5_000),
+            (5_000, false, 10),
+        ] {
+            let last = Publication::new(Duration::from_millis(1), partitions);
+            let pause = last.next_at(more_follow) - last.at;
+            assert_eq!(pause.as_millis(), millis, "{partitions}, {more_follow}");
+        }
+    }
 
     #[test]
     fn a_silent_source_delays_only_the_first_listing_and_not_for_the_request_timeout() {

@@ -44,6 +44,11 @@ impl Steps {
         }
     }
 
+    /// True if topics wait for their turn to be prepared or recreated.
+    pub(super) fn has_waiting(&self) -> bool {
+        !self.waiting.is_empty()
+    }
+
     /// The next step, if it may start now.
     pub(super) fn pop(&mut self) -> Option<(Arc<str>, Work)> {
         if let Some(topic) = self.holds.pop_front_if(|_| self.holding < AT_ONCE) {
