@@ -119,19 +119,24 @@ impl Recoder {
         broker: BrokerId,
     ) {
         let all_bytes: usize = parts.iter().map(Part::size_bytes).sum();
-        let (pool, jobs) = match partition.unfetched() > 0 || all_bytes > JOB_BYTES {
-            true => (Pool::Backlog, &mut self.backlog),
-            false => (Pool::Current, &mut self.current),
-        };
+        let mut places = Vec::new();
         for parts in split(parts) {
             let Some(end) = parts.last().map(Part::end) else {
                 return;
             };
             self.last_id = self.last_id.wrapping_add(1);
             let (id, first_offset) = (self.last_id, partition.queue().reading().offset);
-            let sizes = || parts.iter().map(Part::size_bytes);
-            let (bytes, largest): (usize, _) = (sizes().sum(), sizes().max().unwrap_or(0));
+            let bytes: usize = parts.iter().map(Part::size_bytes).sum();
             partition.queue_mut().await_job(id, end, bytes);
+            places.push((id, first_offset, bytes, parts));
+        }
+        // Only now does the whole response count as fetched.
+        let (pool, jobs) = match partition.unfetched() > 0 || all_bytes > JOB_BYTES {
+            true => (Pool::Backlog, &mut self.backlog),
+            false => (Pool::Current, &mut self.current),
+        };
+        for (id, first_offset, bytes, parts) in places {
+            let largest = parts.iter().map(Part::size_bytes).max().unwrap_or(0);
             let room_bytes = largest.saturating_mul(RATIO).max(SMALLEST_ROOM);
             jobs.push_back(Job {
                 id,
@@ -399,10 +404,10 @@ mod tests {
         let key = harness.mirroring(10);
         let batches = [10, 12, 14].map(|base| encoded(base, &[base + 1], 50_000, Codec::None));
         let first = fetched(&mut harness, key, batches.into()).unwrap();
+        let second = harness.job_result().unwrap();
         harness.handle(first);
         let all = [11, 12, 13, 14, 15, 16].map(|end| (end, end % 2 == 0));
         assert_eq!(shape(&mut harness, key), all[..4]);
-        let second = harness.job_result().unwrap();
         harness.handle(second);
         assert_eq!(shape(&mut harness, key), all);
     }
