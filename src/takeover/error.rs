@@ -37,9 +37,10 @@ impl TakeoverError {
     }
 
     /// A partition keeps our id until this broker is in sync.
-    pub(super) fn incomplete(broker: BrokerId) -> Self {
+    pub(super) fn incomplete(partition: &TopicPartition, broker: BrokerId) -> Self {
         Self::Passing(format!(
-            "broker {broker} is not in sync: until it is, truemirror stays in the list of replicas"
+            "{partition} waits for broker {broker}, which is not in sync: start this broker. Until then truemirror stays in the list of \
+             replicas, and forces no election"
         ))
     }
 

@@ -162,11 +162,22 @@ impl Group<'_> {
         let metadata = self.metadata().await?;
         self.end_finished(&metadata, begun.elapsed())?;
         let is_fenced = self.lead.is_none_or(|lead| lead.broker.is_fenced());
-        let steps: Vec<Step> = self
-            .parts
-            .iter()
-            .map(|part| part.step(self.us, is_fenced, &metadata))
-            .collect();
+        let mut steps = Vec::with_capacity(self.parts.len());
+        for part in &self.parts {
+            let mut step = part.step(self.us, is_fenced, &metadata);
+            if matches!(step, Step::Incomplete(_))
+                && part
+                    .shown(&metadata)
+                    .is_some_and(|shown| shown.isr.is_empty())
+            {
+                step = self
+                    .replicas
+                    .step_without_isr(self.us, &part.partition)
+                    .await?
+                    .unwrap_or(step);
+            }
+            steps.push(step);
+        }
         if self.settle(&steps) {
             return Ok(true);
         }
@@ -205,7 +216,7 @@ impl Group<'_> {
         }
         for (part, step) in self.parts.iter_mut().zip(steps) {
             if let Step::Incomplete(broker) = step {
-                part.outcome = Some(Err(TakeoverError::incomplete(*broker)));
+                part.outcome = Some(Err(TakeoverError::incomplete(&part.partition, *broker)));
             }
         }
         true
@@ -308,7 +319,11 @@ impl Group<'_> {
             };
             return broker.change(state).await;
         }
-        if !unclean.is_empty() {
+        if let Some(first) = unclean.first() {
+            warn!(
+                topic = %first.topic, partition = first.partition, partitions = unclean.len(),
+                "only truemirror was in sync, so it requests an unclean election; every replica has all acknowledged records"
+            );
             self.replicas.elect(Election::Unclean, &unclean).await?;
         }
         self.follow(follows).await?;

@@ -3,16 +3,18 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use kafka_protocol::messages::DescribeClusterRequest;
 use kafka_protocol::messages::describe_cluster_response::DescribeClusterBroker;
+use kafka_protocol::messages::describe_topic_partitions_request::{Cursor, TopicRequest};
+use kafka_protocol::messages::{self, DescribeClusterRequest, DescribeTopicPartitionsRequest};
 
 use super::error::TakeoverError;
 use crate::domain::address::Address;
-use crate::domain::takeover::RealBroker;
+use crate::domain::takeover::{RealBroker, Step, without_isr};
 use crate::domain::types::{BrokerId, TopicPartition, by_topic};
 use crate::kafka::admin::Refusal;
 use crate::kafka::cluster::{Cluster, Lane, Metadata, Topics};
 use crate::kafka::connection::Connection;
+use crate::wire::api::admin::text;
 use crate::wire::api::broker_lifecycle::UnregisterBrokerRequest;
 use crate::wire::api::replicas::{
     AlterPartitionReassignmentsRequest, ElectLeadersRequest, ListPartitionReassignmentsRequest,
@@ -160,6 +162,37 @@ impl Replicas<'_> {
         };
         let response = self.call(&request).await?;
         self.check::<ElectLeadersRequest>(response.error_code, None)
+    }
+
+    /// The step for a partition with an empty ISR. Metadata does not name the replicas that Kafka waits for.
+    pub(super) async fn step_without_isr(
+        &self,
+        us: BrokerId,
+        partition: &TopicPartition,
+    ) -> Result<Option<Step>, TakeoverError> {
+        let cursor = Cursor::default()
+            .with_topic_name(text(&partition.topic))
+            .with_partition_index(partition.partition);
+        let request = DescribeTopicPartitionsRequest::default()
+            .with_topics(vec![
+                TopicRequest::default().with_name(text(&partition.topic)),
+            ])
+            .with_cursor(Some(cursor))
+            .with_response_partition_limit(1);
+        let topics = self.call(&request).await?.topics;
+        let mut all = topics.into_iter().flat_map(|topic| topic.partitions);
+        let found =
+            all.find(|one| one.partition_index == partition.partition && one.isr_nodes.is_empty());
+        let ids = |brokers: Option<Vec<messages::BrokerId>>| -> Vec<BrokerId> {
+            brokers.iter().flatten().map(|id| BrokerId(id.0)).collect()
+        };
+        Ok(found.and_then(|one| {
+            without_isr(
+                us,
+                &ids(one.eligible_leader_replicas),
+                &ids(one.last_known_elr),
+            )
+        }))
     }
 
     /// A partition among these whose replicas are being changed, if there is one.

@@ -38,11 +38,11 @@ impl Takeover {
         let _turn = self.turn.lock().await;
         let cluster_info = self.cluster_info().await?;
         let leftovers = self.strays().leftovers(cluster_info.cordons).await?;
-        let incomplete = leftovers.incomplete;
+        let incomplete = leftovers.incomplete.clone();
         if leftovers.is_due {
             Box::pin(self.as_broker(&cluster_info, leftovers, Work::Nothing)).await?;
         }
-        incomplete.map_or(Ok(()), |broker| Err(TakeoverError::incomplete(broker)))
+        incomplete.map_or(Ok(()), Err)
     }
 
     /// Returns the error of all loads that have no outcome in `known`.

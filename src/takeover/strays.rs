@@ -52,8 +52,8 @@ pub(super) struct Leftovers {
     pub(super) abandoned: Vec<Part>,
     /// All partitions that name the id but are no strays. They must get no other broker in its place.
     pub(super) named: Vec<TopicPartition>,
-    /// A broker that must be in sync before one of them can go back.
-    pub(super) incomplete: Option<BrokerId>,
+    /// Names a partition that can go back only when a broker is in sync.
+    pub(super) incomplete: Option<TakeoverError>,
     /// True if a registration would remove a replica or an old registration.
     pub(super) is_due: bool,
 }
@@ -128,15 +128,6 @@ impl Strays<'_> {
                 if replicas.len() == 1 {
                     return Err(id_in_use(us, name));
                 }
-                let isr = found.isr.as_slice();
-                if let Step::Incomplete(broker) =
-                    next(us, true, Shown { replicas, isr }, Aim::Return)
-                {
-                    leftovers.incomplete = Some(broker);
-                } else {
-                    let part = Part::abandoned(name, *index, topic.topic_id);
-                    leftovers.abandoned.push(part);
-                }
                 leftovers.named.push(partition);
             }
         }
@@ -145,11 +136,46 @@ impl Strays<'_> {
             true => Vec::new(),
             false => self.replicas.all_pending(&strays).await?,
         };
-        leftovers.is_due = holder != Holder::Unlisted
-            || !leftovers.abandoned.is_empty()
-            || strays.len() > moving.len();
-        leftovers.named.extend(moving);
+        let has_strays = strays.len() > moving.len();
+        leftovers.named.extend(moving.iter().cloned());
+        for partition in &leftovers.named {
+            match self.return_step(partition, &metadata).await? {
+                Step::Incomplete(broker) => {
+                    leftovers.incomplete = Some(TakeoverError::incomplete(partition, broker))
+                }
+                step if step != Step::Revive && moving.contains(partition) => {}
+                _ => {
+                    let topic = &partition.topic;
+                    leftovers.abandoned.push(Part::abandoned(
+                        topic,
+                        partition.partition,
+                        metadata.topic_id(topic),
+                    ));
+                }
+            }
+        }
+        leftovers.is_due =
+            holder != Holder::Unlisted || !leftovers.abandoned.is_empty() || has_strays;
         Ok(leftovers)
+    }
+
+    /// The next step that gives a partition back to its real brokers.
+    async fn return_step(
+        &self,
+        partition: &TopicPartition,
+        metadata: &Metadata,
+    ) -> Result<Step, TakeoverError> {
+        let topic = metadata.topics.get(&partition.topic);
+        let Some(found) = topic.and_then(|topic| topic.partitions.get(&partition.partition)) else {
+            return Ok(Step::Done);
+        };
+        let (replicas, isr) = (found.replicas.as_slice(), found.isr.as_slice());
+        if isr.is_empty()
+            && let Some(step) = self.replicas.step_without_isr(self.us, partition).await?
+        {
+            return Ok(step);
+        }
+        Ok(next(self.us, true, Shown { replicas, isr }, Aim::Return))
     }
 
     /// Moves all stray partitions to real brokers, and waits until they are there. Leaves the partitions of the takeover, `own`, alone.

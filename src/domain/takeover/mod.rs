@@ -26,6 +26,7 @@ pub(crate) use self::placement::{
     RealBroker, is_added, is_stray, largest_rack, obeys_cordon, without_us,
 };
 pub(crate) use self::served_log::{Demand, Served, ServedLog, Unserved};
+pub(crate) use self::steps::without_isr;
 pub use self::steps::{AbortReason, Aim, Shown, Step, next};
 pub(crate) use self::uploads::{Tiering, Uncuttable, Uploads};
 

@@ -40,12 +40,12 @@ pub enum Step {
     Cancel(Vec<BrokerId>),
     /// A real broker is not in sync. truemirror must be fenced, so that another real broker leads.
     Fence,
-    /// Elect a real broker, although none is in sync. Each has all records that were acknowledged.
+    /// Elect a real broker, although only truemirror is in sync. Each real broker was in sync when truemirror joined, and no record of a
+    /// client was replicated since then. So each has all records that were acknowledged.
     Revive,
     /// The partition belongs to its real brokers.
     Done,
-    /// A real broker leads the partition, but truemirror stays in the list of replicas until this broker is in sync again: Kafka changes
-    /// replicas only when all of them are.
+    /// truemirror stays in the list of replicas until this broker is in sync again. Kafka changes replicas only when all are in sync.
     Incomplete(BrokerId),
     /// Stop, and give the partition back.
     GiveUp(AbortReason),
@@ -82,7 +82,7 @@ pub fn next(us: BrokerId, is_fenced: bool, shown: Shown<'_>, aim: Aim) -> Step {
     match aim {
         Aim::Return if !is_replica => Step::Done,
         Aim::Return if missing.is_some() && !is_fenced => Step::Fence,
-        Aim::Return if !has_real_in_sync => Step::Revive,
+        Aim::Return if is_in_sync && !has_real_in_sync => Step::Revive,
         Aim::Return if is_in_sync => Step::Return(real),
         Aim::Return => missing.map_or(Step::Cancel(real), Step::Incomplete),
         Aim::Cut if !is_replica && is_fenced => {
@@ -93,6 +93,24 @@ pub fn next(us: BrokerId, is_fenced: bool, shown: Shown<'_>, aim: Aim) -> Step {
         Aim::Cut if is_fenced => Step::Unfence,
         Aim::Cut if !is_in_sync => Step::Follow,
         Aim::Cut => Step::Lead,
+    }
+}
+
+/// The step for a partition with an empty ISR. Kafka waits for an `eligible` leader replica (KIP-966), or else for the `last_known`
+/// leader. Clients may have written records that only such a broker has. `None` if the cluster names no broker.
+pub(crate) fn without_isr(
+    us: BrokerId,
+    eligible: &[BrokerId],
+    last_known: &[BrokerId],
+) -> Option<Step> {
+    let complete = if eligible.is_empty() {
+        last_known
+    } else {
+        eligible
+    };
+    match complete.iter().find(|id| **id != us) {
+        Some(broker) => Some(Step::Incomplete(*broker)),
+        None => complete.contains(&us).then_some(Step::Revive),
     }
 }
 
@@ -170,7 +188,13 @@ mod tests {
                 Step::Return(real()),
             ),
             (true, &[9, 1, 2, 3], &[9], Return, Step::Revive),
-            (true, &[9, 1, 2, 3], &[], Return, Step::Revive),
+            (
+                true,
+                &[9, 1, 2, 3],
+                &[],
+                Return,
+                Step::Incomplete(BrokerId(1)),
+            ),
             (false, &[9, 1, 2, 3], &[9], Return, Step::Fence),
             (true, &[1, 2, 3], &[1], Return, Step::Done),
         ];
@@ -182,6 +206,23 @@ mod tests {
             };
             let found = next(BrokerId(9), fenced, shown, aim);
             assert_eq!(found, step, "{fenced} {shown:?} {aim:?}");
+        }
+    }
+
+    #[test]
+    fn an_unclean_election_needs_truemirror_as_the_only_complete_replica() {
+        let waits = Some(Step::Incomplete(BrokerId(2)));
+        let table: [(&[i32], &[i32], _); 6] = [
+            (&[2], &[2], waits.clone()),
+            (&[9, 2], &[9], waits.clone()),
+            (&[], &[2], waits),
+            (&[9], &[9], Some(Step::Revive)),
+            (&[], &[9], Some(Step::Revive)),
+            (&[], &[], None),
+        ];
+        for (eligible, last_known, step) in table {
+            let found = without_isr(BrokerId(9), &ids(eligible), &ids(last_known));
+            assert_eq!(found, step, "{eligible:?} {last_known:?}");
         }
     }
 }

@@ -164,6 +164,8 @@ pub(super) struct Turns {
     may_be_registered: bool,
     /// The replicas of the partitions may have changed since none of them was on the broker id.
     may_have_leftovers: bool,
+    /// A tidy has ended since the last turn, with or without success.
+    is_tidied: bool,
     /// No tidy begins before this time.
     tidy_at: Instant,
     /// The last error of a tidy that the log has.
@@ -181,6 +183,7 @@ impl Turns {
             reserved: None,
             may_be_registered: cx.parts.config.fill.method == Method::Takeover,
             may_have_leftovers: false,
+            is_tidied: false,
             tidy_at: cx.started_at,
             tidy_error: None,
         }
@@ -236,9 +239,9 @@ impl Turns {
             Some(Running::Tidy) => {}
             None => {
                 self.tidy(takeover, partitions, cx, effects);
-                // A turn fails for a partition that is not given back yet. If no tidy succeeds, these failures let appends take over.
-                let awaits_tidy =
-                    self.is_running() || self.may_have_leftovers && self.tidy_error.is_none();
+                // A turn fails for a partition that is not given back yet. If a tidy does not change that, these failures let
+                // appends take over.
+                let awaits_tidy = self.is_running() || self.may_have_leftovers && !self.is_tidied;
                 if self.waiting.is_empty() {
                     self.reserved = None;
                 } else if !awaits_tidy && self.begin_at <= Instant::now() {
@@ -343,7 +346,7 @@ impl Turns {
             return;
         };
         self.reserved = None;
-        self.may_have_leftovers = true;
+        (self.may_have_leftovers, self.is_tidied) = (true, false);
         self.tidy_at = self.tidy_at.max(Instant::now() + TIDY_PAUSE);
         cx.parts.destination.request_refresh();
         let (mut errors, mut paused) = (Vec::new(), Vec::new());
@@ -426,6 +429,7 @@ impl Turns {
             Some(Ok(()) | Err(TakeoverError::Passing(_))) => TIDY_PAUSE,
         };
         self.tidy_at = Instant::now() + pause;
+        self.is_tidied = !matches!(&outcome, Some(Err(error)) if error.is_busy());
         match outcome {
             Some(Ok(())) => (self.may_be_registered, self.tidy_error) = (false, None),
             Some(Err(error)) if !error.is_busy() && self.tidy_error.as_ref() != Some(&error) => {

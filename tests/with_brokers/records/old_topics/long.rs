@@ -15,7 +15,7 @@ use crate::support::ends::look;
 use crate::support::groups::member;
 use crate::support::kafka::{CONTROLLER_ID, ConfigOf};
 use crate::support::status::{reason, scaled, seed};
-use crate::support::steps::{end_of, stop_and_time, wait_config};
+use crate::support::steps::{end_of, reconfigure, stop_and_time, wait_config};
 
 /// A source that may be restarted, and three brokers that may all be killed.
 async fn three_destinations() -> Turn {
@@ -177,4 +177,62 @@ async fn a_gap_gets_control_records_until_its_reader_leaves() {
         .unwrap();
     assert_copied(&turn, &topic, log).await;
     assert_verified(&daemon).await;
+}
+
+/// Kills truemirror and broker 3 while truemirror leads a partition of the brokers 2 and 3, and starts truemirror again.
+async fn lose_a_broker_in_a_turn(turn: &Turn, topic: &str) -> Daemon {
+    let (source, destination) = (turn.source, turn.destination);
+    source.create_topic(topic, 1, 1, COMPACTED).await;
+    let log = OldLog {
+        stride: 20,
+        ..OldLog::changelog(300)
+    };
+    age(source, &[(topic, log)]).await;
+    let configs = [("cleanup.policy", "compact"), ("min.insync.replicas", "1")];
+    destination.create_topic(topic, 1, 2, &configs).await;
+    destination.reassign(topic, 0, &[2, 3]).await;
+    let limit = "max_bytes_per_second = \"4KiB\"\npartition_max_bytes = \"4KiB\"\n";
+    let slow = format!("[mirror.fetch]\n{limit}");
+    let mut daemon = start_with(source, destination, &[topic], "takeover", &slow);
+    poll_until("truemirror is in sync", async || {
+        let shown = destination.partitions(topic).await?;
+        shown[&0]
+            .isr
+            .contains(&US)
+            .then_some(())
+            .ok_or_else(|| format!("{shown:?}"))
+    })
+    .await;
+    daemon.kill();
+    destination.kill(3);
+    reconfigure(&daemon, limit, "");
+    daemon.start_again();
+    daemon
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_broker_that_died_in_a_turn_halts_no_copy_and_is_not_elected() {
+    let (turn, topic) = (three_destinations().await, unique("old-stale"));
+    let destination = turn.destination;
+    let mut daemon = lose_a_broker_in_a_turn(&turn, &topic).await;
+    arrives(turn.source, destination, &[&topic]).await;
+    stop_and_time(&mut daemon, &topic, 1).await;
+    produce(
+        destination,
+        &topic,
+        0,
+        &[TestRecord::new("only at", "broker 2")],
+    )
+    .await;
+    let acknowledged = end_of(destination, &topic).await;
+
+    destination.stop(2).await;
+    destination.start_again(3);
+    daemon
+        .wait_logged(&["WARN", &topic, "waits for broker 2"])
+        .await;
+    destination.start_again(2);
+    wait_given_back(destination, &topic).await;
+    assert_eq!(end_of(destination, &topic).await, acknowledged);
+    assert_eq!(daemon.log_lines_with(&["unclean"]), [""; 0]);
 }

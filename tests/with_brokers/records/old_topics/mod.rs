@@ -36,7 +36,18 @@ async fn old_pair() -> Turn {
 
 /// Starts a daemon that uses this `mirror.fill.method` for every hole, however small.
 fn start(source: &KafkaCluster, to: &KafkaCluster, topics: &[&str], method: &str) -> Daemon {
-    let fill = format!("[mirror.fill]\nmethod = {method:?}\nthreshold = \"0s\"\n");
+    start_with(source, to, topics, method, "")
+}
+
+/// Like [`start`], with `more` tables of the mirror.
+fn start_with(
+    source: &KafkaCluster,
+    to: &KafkaCluster,
+    topics: &[&str],
+    method: &str,
+    more: &str,
+) -> Daemon {
+    let fill = format!("[mirror.fill]\nmethod = {method:?}\nthreshold = \"0s\"\n{more}");
     let mut text = config(&source.bootstrap(), &to.bootstrap(), topics, &fill);
     if method == "takeover" {
         text = text.replacen("[listener]\n", &format!("{}[listener]\n", table(to)), 1);
