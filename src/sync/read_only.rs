@@ -80,10 +80,6 @@ impl ReadOnly {
         }
     }
 
-    pub(super) fn policy(&self) -> ReadOnlyPolicy {
-        self.policy
-    }
-
     /// The turn to create ACLs that deny Write at the destination.
     pub(super) async fn exclusive_turn(&self) -> RwLockWriteGuard<'_, ()> {
         self.turn.write().await

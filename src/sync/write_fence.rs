@@ -321,6 +321,21 @@ impl WriteFence {
         };
         self.check_source()?;
         topics.retain(|topic| !existing.contains(&rule(topic)));
+        if topics.is_empty() {
+            return Ok(());
+        }
+        // The way back records a fence as its own before it replaces the ACL.
+        self.upstream.catch_up(&self.context.source).await;
+        let fences = self.current().await?;
+        topics.retain(|topic| fences.is_ours(topic));
+        if !topics.is_empty() {
+            warn!(
+                mirror = %self.context.mirror,
+                "somebody has removed the write fence of {} at the source, so a forgotten producer can write there again. If a program \
+                 manages the ACLs of that cluster, let it ignore User:* (Strimzi: STRIMZI_IGNORED_USERS_PATTERN)",
+                in_words(&topics)
+            );
+        }
         self.record(&topics, &FenceChange::Forget).await.map(drop)
     }
 

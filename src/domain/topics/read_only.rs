@@ -91,6 +91,8 @@ pub fn acl_action(denies: bool, topic: &TopicValue, is_held: bool) -> AclAction 
     match (topic.desired, topic.write_denied, denies) {
         (DesiredState::Stopped, _, _) => AclAction::Nothing,
         (_, true, true) => AclAction::Keep,
+        // The ACL is the write fence of a switch.
+        (_, true, false) if topic.write_fences.taken.is_some() => AclAction::Nothing,
         (_, true, false) => AclAction::Lift,
         (DesiredState::Mirroring, false, true) if is_held && topic.is_held() => AclAction::Deny,
         (DesiredState::Paused, false, true) if topic.may_be_denied() => AclAction::Deny,
@@ -285,5 +287,16 @@ mod tests {
         let without = all & !(1 << Operation::ClusterAction.number());
         assert_eq!(denied_of_cluster(without), [Operation::ClusterAction]);
         assert_eq!(denied_of_cluster(0).len(), OF_CLUSTER.len());
+    }
+
+    #[test]
+    fn a_write_fence_that_was_taken_over_stays_under_detect() {
+        let mut topic = TopicValue {
+            desired: DesiredState::Mirroring,
+            write_denied: true,
+            ..TopicValue::default()
+        };
+        topic.write_fences.taken = Some(7);
+        assert_eq!(acl_action(false, &topic, true), AclAction::Nothing);
     }
 }

@@ -46,7 +46,7 @@ pub(crate) enum FenceChange {
     Set(i64),
     /// The fence at the source is gone, or belongs to another mirror.
     Forget,
-    /// The fence with this id at the destination becomes the ACL of `read_only = "acl"`.
+    /// The fence with this id at the destination stays until the stop, like the ACL of `read_only = "acl"`.
     Adopt(i64),
     /// ACLs for these principals replace the fence with this id at the destination. There are none if the fence is gone.
     Replace(i64, Vec<Arc<str>>),
@@ -154,37 +154,44 @@ impl ClusterAcls {
         own.is_some_and(|rules| rules.contains(&rule(topic)))
     }
 
-    /// The other writers of a topic. Processes can have different principals, and brokers can map names. So besides `configured`, each
-    /// principal counts as truemirror's that may write the state topic and has the right for control records on the cluster.
+    /// The other writers of a topic. Processes can have different principals, and brokers can map names. So besides `configured`, a
+    /// principal counts as truemirror's if it may write the state topic and control records, and an ACL grants it such a right by name.
+    /// `None` if truemirror may be among the writers, and nothing tells it from them.
     pub(crate) fn writers(
         &self,
         topic: &Arc<str>,
         state_topic: &str,
         configured: Option<&str>,
-    ) -> Writers {
+    ) -> Option<Writers> {
         let on_topic = self.on_topic(topic);
         let mut writers = allowed(&on_topic, &[Operation::Write]);
         let has_wildcard = writers.remove(EVERYBODY);
         let is_named = configured.is_some_and(|principal| writers.remove(principal));
-        let may = |rules: &[&AclRule], operations: &[Operation], principal: &str| {
-            let allowed = allowed(rules, operations);
-            // With allow.everyone.if.no.acl.found, a resource without ACLs does not tell principals apart.
-            (rules.is_empty() && !is_named)
-                || allowed.contains(principal)
-                || allowed.contains(EVERYBODY)
-        };
-        let on_state = self.on_topic(state_topic);
-        let on_cluster: Vec<&AclRule> = self.on_cluster.iter().collect();
         let markers = [Operation::Alter, Operation::ClusterAction];
-        let others = writers.into_iter().filter(|principal| {
-            let is_ours = may(&on_state, &[Operation::Write], principal)
-                && may(&on_cluster, &markers, principal);
-            !is_ours && !on_topic.contains(&&denial(topic, principal))
+        let rights = [
+            (self.on_topic(state_topic), &[Operation::Write][..]),
+            (self.on_cluster.iter().collect(), &markers),
+        ];
+        let rights = rights.map(|(rules, operations)| {
+            let named = allowed(&rules, operations);
+            // With allow.everyone.if.no.acl.found, a resource without ACLs is open to all.
+            let is_open = (rules.is_empty() && !is_named) || named.contains(EVERYBODY);
+            (named, is_open)
         });
-        Writers {
-            named: others.collect(),
+        let (ours, mut others): (Vec<_>, Vec<_>) = writers.into_iter().partition(|principal| {
+            rights.iter().any(|(named, _)| named.contains(principal))
+                && rights
+                    .iter()
+                    .all(|(named, is_open)| *is_open || named.contains(principal))
+        });
+        others.retain(|principal| !on_topic.contains(&&denial(topic, principal)));
+        let is_found = is_named || !ours.is_empty();
+        let is_in_doubt =
+            !is_found && !others.is_empty() && rights.iter().all(|(_, is_open)| *is_open);
+        (!is_in_doubt).then_some(Writers {
+            named: others,
             has_wildcard,
-        }
+        })
     }
 }
 
@@ -248,16 +255,27 @@ mod tests {
                 has_wildcard,
             };
             let found = all.writers(&"t-1".into(), "state", Some(&configured));
-            assert_eq!(found, wanted, "{more}");
+            assert_eq!(found, Some(wanted), "{more}");
         }
     }
 
     #[test]
     fn without_acls_on_the_state_topic_only_the_configured_name_tells_truemirror() {
         let all = acls("tm write t, a write t");
-        let named = |configured| all.writers(&"t".into(), "state", configured).named;
-        assert_eq!(named(Some("User:tm")), [Arc::<str>::from("User:a")]);
-        assert!(named(None).is_empty());
+        let writers = |configured| all.writers(&"t".into(), "state", configured);
+        assert_eq!(
+            writers(Some("User:tm")).unwrap().named,
+            [Arc::<str>::from("User:a")]
+        );
+        assert_eq!(writers(Some("User:CN=tm")), None);
+        assert_eq!(writers(None), None);
+    }
+
+    #[test]
+    fn a_right_of_all_users_does_not_make_a_writer_truemirror() {
+        let all = acls("tm write t, a write t, * write state, * alter @");
+        let writers = all.writers(&"t".into(), "state", Some("User:tm"));
+        assert_eq!(writers.unwrap().named, [Arc::<str>::from("User:a")]);
     }
 
     #[test]

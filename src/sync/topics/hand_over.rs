@@ -1,7 +1,7 @@
 //! Takes over the write fence that a switch in the other direction has left at the destination: truemirror can write then, and clients
 //! still cannot. Must not decide whom to deny: `domain::topics::write_fence` does.
 //!
-//! A super user with `read_only = "acl"` keeps the ACL as its own. Otherwise ACLs for the named writers replace the ACL for all users.
+//! A super user keeps the ACL as its own. Otherwise ACLs for the named writers replace the ACL for all users.
 //! They are in force before that ACL goes, so clients find no gap. The stop of the topic removes them.
 
 use std::collections::BTreeMap;
@@ -18,7 +18,7 @@ use super::step_error::StepError;
 use crate::coordinator::Earlier;
 use crate::domain::access::acls::AclRule;
 use crate::domain::state_topic::values::TopicValue;
-use crate::domain::topics::read_only::{ReadOnlyPolicy, topic_of};
+use crate::domain::topics::read_only::topic_of;
 use crate::domain::topics::write_fence::{
     ClusterAcls, EVERYBODY, FenceChange, denial, is_taking_over, may_take_over,
 };
@@ -83,7 +83,7 @@ pub(super) async fn take_over(context: &Context, topic: &Arc<str>) -> Result<(),
         return Err(StepError::Unreached("the topic is stopped".into()));
     }
     if !new.is_empty() {
-        open.extend(record_as_ours(context, new).await?);
+        open.extend(record_as_ours(context, topic, new).await?);
     }
     open.retain(|_, record| is_taking_over(record));
     if open.is_empty() {
@@ -92,9 +92,11 @@ pub(super) async fn take_over(context: &Context, topic: &Arc<str>) -> Result<(),
     replace(context, open).await
 }
 
-/// Records these fences as the mirror's, with the principals to deny. Returns the new records.
+/// Records these fences as the mirror's, with the principals to deny. Returns the new records. A fence that must stay is an
+/// error only for the `wanted` topic.
 async fn record_as_ours(
     context: &Context,
+    wanted: &Arc<str>,
     fences: Vec<(Arc<str>, i64)>,
 ) -> Result<Records, StepError> {
     let acls = match denials(context).all_acls().await {
@@ -103,10 +105,8 @@ async fn record_as_ours(
     };
     let fenced = fences.iter().find(|(topic, _)| acls.has_fence(topic));
     let adopts = match fenced {
-        Some((topic, _)) if context.read_only.policy() == ReadOnlyPolicy::Acl => {
-            may_write(context, topic).await?
-        }
-        _ => false,
+        Some((topic, _)) => may_write(context, topic).await?,
+        None => false,
     };
     let configured = context.destination.tools().own_principal();
     let (mut changes, mut unprotected) = (Vec::new(), Vec::new());
@@ -117,7 +117,13 @@ async fn record_as_ours(
         } else if adopts {
             FenceChange::Adopt(id)
         } else {
-            let mut writers = acls.writers(&topic, &context.state_topic, configured.as_deref());
+            let writers = acls.writers(&topic, &context.state_topic, configured.as_deref());
+            let Some(mut writers) = writers else {
+                if topic == *wanted {
+                    return Err(unknown_principal(context, &topic));
+                }
+                continue;
+            };
             if writers.has_wildcard {
                 unprotected.push(Arc::clone(&topic));
             }
@@ -129,17 +135,29 @@ async fn record_as_ours(
     let (states, mirror) = (&context.states, &context.mirror);
     let records = states.record_fences(mirror, changes).await?;
     if adopts {
-        info!(%mirror, topics = records.len(), "write fence taken over as the ACL of read_only = \"acl\"");
+        info!(%mirror, topics = records.len(), "write fence taken over: truemirror is a super user, so the ACL stays until the stop");
     }
     if !unprotected.is_empty() {
         warn!(
             %mirror, topics = ?unprotected,
             "truemirror removes the write fence to copy into these topics, and an ACL allows User:* to write to them. An old producer \
              can write again, and its partition then becomes FAILED. Allow Write only to named principals, or make truemirror a super \
-             user and set mirror.read_only = \"acl\""
+             user"
         );
     }
     Ok(records)
+}
+
+fn unknown_principal(context: &Context, topic: &str) -> StepError {
+    let tools = context.destination.tools();
+    let grant = tools.grant(
+        &["Read", "Write", "DescribeConfigs"],
+        &["--topic", &context.state_topic],
+    );
+    StepError::Refused(format!(
+        "the write fence of topic {topic} stays, because no ACL tells truemirror's principal from the other writers. Grant this \
+         principal the state topic, with the name that the brokers use for it: {grant}"
+    ))
 }
 
 /// True if every broker lets us write to a topic that has a fence. Only super users may.

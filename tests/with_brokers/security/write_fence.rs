@@ -94,3 +94,27 @@ async fn a_producer_is_refused_from_the_switch_to_the_switch_back() {
     let warned = forth.log_lines_with(&["WARN", &command]);
     assert_eq!(warned.len(), 1, "{warned:#?}");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_way_back_of_a_super_user_keeps_the_fence() {
+    let turn = guarded_pair().await;
+    let (home, standby) = (turn.destination, turn.source);
+    let topic = unique("fenced-super");
+    home.create_topic(&topic, 1, 1, &[]).await;
+    create(home, &[allow(&topic)]).await;
+    let writer = stranger(home).await;
+    writer.produce(&topic, 0, &records(1, 10)).await;
+    let (at_home, at_standby) = (home.direct_bootstrap(), standby.direct_bootstrap());
+    let mut forth = Daemon::start(&config(&at_home, &at_standby, &[&topic], ""));
+    wait_mirrored(&mut forth, &topic, 0).await;
+    done(&mut forth, &SWITCH).await;
+
+    produce(standby, &topic, 0, &records(2, 10)).await;
+    let mut back = Daemon::start(&config(&at_standby, &at_home, &[&topic], ""));
+    arrives(standby, home, &[&topic]).await;
+    wait_mirrored(&mut back, &topic, 0).await;
+    assert!(all(home).await.contains(&deny(&topic)));
+    assert_refused(&writer, &topic).await;
+    done(&mut back, &SWITCH[..5]).await;
+    writer.produce(&topic, 0, &records(3, 1)).await;
+}
