@@ -8,7 +8,7 @@ use std::io;
 use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::Arc;
-use std::time::{Duration, UNIX_EPOCH};
+use std::time::Duration;
 
 use futures::FutureExt;
 use tokio::net::TcpListener;
@@ -543,10 +543,7 @@ fn start_coordinators(
 
 /// The wall clock, in milliseconds since 1970.
 pub fn wall_clock_ms() -> i64 {
-    let since = host::wall_clock()
-        .duration_since(UNIX_EPOCH)
-        .unwrap_or_default();
-    i64::try_from(since.as_millis()).unwrap_or(i64::MAX)
+    host::wall_clock_ms()
 }
 
 struct Signals {

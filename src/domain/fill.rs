@@ -6,12 +6,16 @@
 //! | gap | jump | empty records while no group reads, else control records | control records |
 //! | holes | left in the log | in bulk in the first copy of a compacted topic, else control records | control records |
 //!
-//! A stretch that is quick to append is appended under every method.
+//! A stretch that is quick to append is appended under every method, except a gap in front of a backlog.
 
 use std::time::Duration;
 
 /// The append machine gets at most this many offsets of a hole at once. Then the way is chosen again.
 pub(crate) const CONTROL_STEP: i64 = 250_000;
+
+/// So many records behind a gap can reach into a further segment. Control records have the time of the copy and stay in the first segment,
+/// so a broker would find no offset for the times of the further segments.
+const BACKLOG: i64 = 1_000;
 
 /// The default of `mirror.fill.threshold`.
 pub(crate) const THRESHOLD: Duration = Duration::from_secs(10);
@@ -204,11 +208,18 @@ pub(crate) struct Means {
     pub(crate) may_lead: bool,
     /// No consumer will see a bulk filler.
     pub(crate) may_bulk: bool,
+    /// The number of offsets in the source's log.
+    pub(crate) source_offsets: i64,
+}
+
+/// True if control records for this stretch could make look-ups by time fail.
+pub(crate) fn spoils_times(stretch: Stretch, means: Means) -> bool {
+    stretch.kind == Kind::Gap && means.source_offsets >= BACKLOG
 }
 
 /// The one decision for a stretch.
 pub(crate) fn choose(stretch: Stretch, means: Means) -> Way {
-    if !is_slow(stretch, means) {
+    if !is_slow(stretch, means) && !spoils_times(stretch, means) {
         return plain_way(stretch.kind);
     }
     match (means.method, stretch.kind) {
@@ -334,6 +345,7 @@ mod tests {
             partitions: 1,
             may_lead: true,
             may_bulk: true,
+            source_offsets: 0,
         }
     }
 
@@ -464,5 +476,28 @@ mod tests {
             assert_eq!(FillStage::from_number(number).number(), number);
         }
         assert_eq!(FillStage::from_number(5), FillStage::Cleaning);
+    }
+
+    #[test]
+    fn a_short_gap_in_front_of_a_backlog_gets_no_control_records() {
+        let gap = Stretch::between(Kind::Gap, 5, 6);
+        for (method, source_offsets, way) in [
+            (Method::Append, 999, Way::Control),
+            (Method::Append, 1_000, Way::Bulk),
+            (Method::Takeover, 1_000, Way::Leave),
+            (Method::ControlRecords, 1_000, Way::Control),
+        ] {
+            assert_eq!(
+                choose(
+                    gap,
+                    Means {
+                        source_offsets,
+                        ..means(method)
+                    }
+                ),
+                way,
+                "{method:?}"
+            );
+        }
     }
 }

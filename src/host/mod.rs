@@ -74,6 +74,14 @@ pub(crate) fn wall_clock() -> SystemTime {
     SystemTime::now()
 }
 
+/// The wall clock in milliseconds since 1970.
+pub(crate) fn wall_clock_ms() -> i64 {
+    let since = wall_clock()
+        .duration_since(SystemTime::UNIX_EPOCH)
+        .unwrap_or_default();
+    i64::try_from(since.as_millis()).unwrap_or(i64::MAX)
+}
+
 /// CLOCK_BOOTTIME.
 pub(crate) fn boot_time() -> Duration {
     #[cfg(test)]

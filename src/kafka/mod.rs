@@ -39,6 +39,7 @@ pub(crate) mod replica;
 pub mod share_offsets;
 pub(crate) mod source_topic;
 pub mod tail;
+pub(crate) mod times;
 pub(crate) mod tools;
 pub(crate) mod transactions;
 

@@ -15,6 +15,7 @@ mod sample;
 mod sides;
 mod since_stop;
 mod surplus;
+mod times;
 mod uncompared;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
@@ -33,8 +34,9 @@ use self::sides::Sides;
 pub use self::surplus::{BothTopics, NoSurplus, Surplus};
 use crate::domain::error_chain::chain;
 use crate::domain::records::align::Shared;
+use crate::domain::topics::cleaning::compaction_lag_ms;
 use crate::domain::types::{TopicId, TopicPartition};
-use crate::kafka::admin::{AdminError, describe_configs};
+use crate::kafka::admin::{AdminError, describe_configs, effective};
 use crate::kafka::cluster::{Cluster, ClusterError, Lane, Metadata, TopicMetadata, Topics};
 
 /// Topics whose configs one request describes.
@@ -204,7 +206,8 @@ pub(crate) async fn verify_with_history(
                     },
                     sample: None,
                     shared: history(tp, (source_id, destination_id)),
-                    compacted: compacted.contains(&tp.topic),
+                    compacted: compacted.contains_key(&tp.topic),
+                    compaction_lag_ms: compacted.get(&tp.topic).copied().unwrap_or(0),
                     source_ends,
                     destination_ends,
                 };
@@ -295,14 +298,14 @@ fn both_ends(
     }
 }
 
-/// Topics that at least one cluster compacts, with a note for each cluster that does not say.
+/// Topics that at least one cluster compacts, with the `min.compaction.lag.ms` of the copy. A note names each cluster that does not say.
 async fn compacted_topics(
     source: &Cluster,
     destination: &Cluster,
     topics: &[Arc<str>],
     options: &VerifyOptions,
-) -> (BTreeSet<Arc<str>>, Vec<String>) {
-    let mut compacted = BTreeSet::new();
+) -> (BTreeMap<Arc<str>, i64>, Vec<String>) {
+    let mut compacted = BTreeMap::new();
     let mut notes = Vec::new();
     for cluster in [source, destination] {
         for names in topics.chunks(CONFIGS_AT_ONCE) {
@@ -324,7 +327,7 @@ async fn add_compacted(
     cluster: &Cluster,
     names: &[Arc<str>],
     options: &VerifyOptions,
-    compacted: &mut BTreeSet<Arc<str>>,
+    compacted: &mut BTreeMap<Arc<str>, i64>,
 ) -> Result<(), String> {
     let connection = cluster.any(Lane::Control).await;
     let connection = connection.map_err(|error| chain(&error).to_string())?;
@@ -337,7 +340,7 @@ async fn add_compacted(
                 let policy = configs.get("cleanup.policy");
                 let policy = policy.and_then(|entry| entry.value.as_deref());
                 if policy.is_some_and(|policy| policy.contains("compact")) {
-                    compacted.insert(topic);
+                    compacted.insert(topic, compaction_lag_ms(&effective(&configs)));
                 }
             }
             Err(refusal) => refused = Some(format!("{topic}: {refusal}")),

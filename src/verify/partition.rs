@@ -23,6 +23,8 @@ pub(super) struct Job {
     pub(super) sample: Option<LogRange>,
     pub(super) shared: Shared,
     pub(super) compacted: bool,
+    /// `min.compaction.lag.ms` of the copy; 0 if it is not checked.
+    pub(super) compaction_lag_ms: i64,
     pub(super) source_ends: Ends,
     pub(super) destination_ends: Ends,
 }
@@ -173,7 +175,8 @@ impl Job {
         // Aborted records of the destination's own clients are no difference. A committed read ends at an open transaction.
         let committed = plan.range.start < self.shared.written_by_clients_below()
             && self.destination_ends.last_stable >= plan.range.end;
-        let mut pass = Pass::new(sides, plan.range, committed);
+        let mut pass =
+            Pass::new(sides, plan.range, committed).with_compaction_lag(self.compaction_lag_ms);
         let difference = pass.run(&mut comparer, counted).await;
         report.records = pass.records;
         report.bytes = pass.source.bytes;
@@ -190,7 +193,7 @@ impl Job {
             },
         });
         let transactional = pass.destination.transactional && !committed;
-        drop(pass);
+        let Pass { probes, .. } = { pass };
         let lacking = self.lacking(&mut comparer, plan.range.end);
         let mut difference = earlier(difference?, lacking.await?);
         let is_own_retention = |starts: &i64| *starts <= self.shared.removable_below();
@@ -246,6 +249,10 @@ impl Job {
             }
             None => Outcome::Equal,
         };
+        // A difference in a sample makes its partition FAILED, and a look-up is no cause for that.
+        if report.outcome == Outcome::Equal && self.sample.is_none() {
+            probes.compare(sides, report).await;
+        }
         Ok(())
     }
 

@@ -5,7 +5,9 @@ use std::vec;
 use super::Progress;
 use super::report::{Difference, LogRange};
 use super::sides::Sides;
+use super::times::Probes;
 use crate::domain::types::ProducerId;
+use crate::host::wall_clock_ms;
 use crate::kafka::cluster::Side;
 use crate::kafka::comparer::{Comparer, Mismatch};
 use crate::kafka::reader::{ReadError, VisibleReader};
@@ -15,6 +17,18 @@ use crate::wire::records::Record;
 /// The reasons of a [`Difference`] if one side has no record.
 pub(super) const MISSING: &str = "the record is missing at the destination";
 pub(super) const SURPLUS: &str = "only the destination has a record here";
+const CLEANED_EARLY: &str = "the destination lacks a record that min.compaction.lag.ms guarantees; wait with a failover until this \
+    time has passed, or mirror the topic again: docs/failures.md#mirror-a-topic-again";
+
+/// The clock of a broker may be this far ahead.
+const CLOCK_SKEW_MS: i64 = 60_000;
+
+/// True if no cleaner may have removed this record yet.
+fn is_guaranteed(record: &Record, compaction_lag_ms: i64) -> bool {
+    compaction_lag_ms > 0
+        && record.timestamp.saturating_add(compaction_lag_ms)
+            > wall_clock_ms().saturating_add(CLOCK_SKEW_MS)
+}
 
 /// A log that could not be read.
 #[derive(Debug)]
@@ -183,6 +197,9 @@ pub(super) struct Pass {
     pub(super) destination: Stream,
     start: i64,
     pub(super) records: u64,
+    pub(super) probes: Probes,
+    /// `min.compaction.lag.ms` of the copy.
+    compaction_lag_ms: i64,
 }
 
 impl Pass {
@@ -194,6 +211,16 @@ impl Pass {
             destination: Stream::new(sides, Side::Destination, range, destination_committed),
             start: range.start,
             records: 0,
+            probes: Probes::new(range),
+            compaction_lag_ms: 0,
+        }
+    }
+
+    /// Demands each record of the source that is younger than `compaction_lag_ms`.
+    pub(super) fn with_compaction_lag(self, compaction_lag_ms: i64) -> Self {
+        Self {
+            compaction_lag_ms,
+            ..self
         }
     }
 
@@ -219,8 +246,22 @@ impl Pass {
             let theirs = source.head.take_if(|record| record.offset == offset);
             let ours = destination.head.take_if(|record| record.offset == offset);
             let Some(mismatch) = comparer.compare(theirs.as_ref(), ours.as_ref()) else {
-                let compared = theirs.is_some() && ours.is_some();
-                self.records = self.records.saturating_add(u64::from(compared));
+                match (&theirs, &ours) {
+                    (Some(record), Some(_)) => {
+                        self.records = self.records.saturating_add(1);
+                        self.probes.add(record);
+                    }
+                    (Some(record), None) if is_guaranteed(record, self.compaction_lag_ms) => {
+                        return Ok(Some(Difference {
+                            offset: Some(offset),
+                            reason: CLEANED_EARLY.to_owned(),
+                            source: Some(describe(record)),
+                            destination: Some(destination.message(offset)),
+                            ..Difference::default()
+                        }));
+                    }
+                    _ => {}
+                }
                 continue;
             };
             let message = |record: Option<&Record>, stream: &Stream| {

@@ -54,6 +54,7 @@ impl Sample {
             sample: Some(self.offsets),
             shared,
             compacted: false,
+            compaction_lag_ms: 0,
             source_ends,
             destination_ends,
             sides,

@@ -1,7 +1,7 @@
 //! Finds the end of a destination log that the source does not have: everything behind the last offset up to which both logs are equal. A
 //! truncation cuts there, and a rescue begins there. Must not change the log.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::cleaned::{Beginning, lower};
@@ -306,7 +306,7 @@ async fn hole_start(sides: &Sides, start: i64, in_hole: i64) -> Result<i64, NoSu
 /// True if a cluster compacts the topic.
 async fn is_compacted(sides: &Sides) -> Result<bool, NoSurplus> {
     let topics = [Arc::clone(&sides.partition.topic)];
-    let mut compacted = BTreeSet::new();
+    let mut compacted = BTreeMap::new();
     for cluster in [&sides.source, &sides.destination] {
         let requested = add_compacted(cluster, &topics, &sides.options, &mut compacted).await;
         requested.map_err(|error| {

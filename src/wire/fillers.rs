@@ -20,8 +20,9 @@ const RECORD_BYTES: usize = 512 * 1024;
 /// The memory of [`fill`]: fillers and records, before and after compression.
 pub(crate) const WORK_BYTES: usize = 11 * OFFSETS + 2 * RECORD_BYTES;
 
-/// The time of fillers. A broker rolls a segment only for a batch that is later than its first batch.
-const TIMESTAMP: i64 = 0;
+/// The time of fillers and empty records. A broker looks up a time only in the first segment that has a later time, also below the start
+/// of the log. And it rolls a segment only for a batch that is later than its first batch.
+pub(crate) const FILLER_TIME: i64 = 0;
 
 const ZSTD_LEVEL: i32 = 1;
 
@@ -121,7 +122,7 @@ fn encode(parts: &[Part], options: FillOptions, end_offset: i64, codec: Codec) -
         partition_leader_epoch: LeaderEpoch::NONE,
         attributes: codec_bits(codec),
         last_offset_delta: 0,
-        base_timestamp: TIMESTAMP,
+        base_timestamp: FILLER_TIME,
         max_timestamp: -1,
         producer_id: ProducerId::NONE,
         producer_epoch: ProducerEpoch(-1),
@@ -148,7 +149,7 @@ fn encode(parts: &[Part], options: FillOptions, end_offset: i64, codec: Codec) -
                     first_delta..end.checked_sub(options.first_offset)?,
                 );
                 fillers = fillers.saturating_add(end.abs_diff(next));
-                (end, TIMESTAMP, epoch)
+                (end, FILLER_TIME, epoch)
             }
             Part::Batch(ref batch)
                 if batch.header.base_offset == next && batch.header.end_offset() <= end_offset =>

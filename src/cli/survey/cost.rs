@@ -163,6 +163,7 @@ impl Setup {
             threshold: self.fill.threshold,
             partitions: topic.partitions,
             may_lead: true,
+            source_offsets: part.source_offsets,
             may_bulk: part.stretch.kind != Kind::Holes || is_cleaned,
         };
         choose(part.stretch, means)
@@ -375,6 +376,7 @@ mod tests {
                 holes: if kind == Kind::Holes { 10_000 } else { 1 },
             },
             is_cleanable: kind == Kind::Holes,
+            source_offsets: 0,
         });
         TopicStretches {
             topic: "t".into(),

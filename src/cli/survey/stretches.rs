@@ -27,6 +27,8 @@ pub(super) struct Part {
     pub(super) stretch: Stretch,
     /// For holes: this is the first copy of a compacted topic, so the cleaner can remove bulk fillers.
     pub(super) is_cleanable: bool,
+    /// The number of offsets that are left to copy.
+    pub(super) source_offsets: i64,
 }
 
 /// The stretches of one topic.
@@ -87,6 +89,7 @@ pub(super) async fn read(
                 partition: name.partition,
                 stretch: Stretch::between(kind, end, source.log_start),
                 is_cleanable: false,
+                source_offsets: width(&(source.log_start..source.last_stable)),
             });
         }
         let range = end.max(source.log_start)..source.last_stable;
@@ -112,6 +115,7 @@ pub(super) async fn read(
                 partition: *partition,
                 stretch: sample.stretch(width(range)),
                 is_cleanable: one.is_compacted && is_new,
+                source_offsets: width(range),
             });
         }
     }

@@ -125,8 +125,6 @@ enum Request<T> {
 /// The bulk fill of one partition. `T` is a point in time.
 #[derive(Debug)]
 pub(crate) struct Bulk<T> {
-    /// The end of the source's log at the last comparison.
-    compared_source_end: i64,
     /// The partition copies under LOG_TRUNCATION.
     is_wanted: bool,
     /// Why control records fill the holes.
@@ -158,7 +156,6 @@ struct Run<T> {
 impl<T: TimePoint + Sub<Output = Duration>> Bulk<T> {
     pub(crate) fn new() -> Self {
         Self {
-            compared_source_end: 0,
             is_wanted: false,
             obstacle: None,
             run: None,
@@ -168,14 +165,6 @@ impl<T: TimePoint + Sub<Output = Duration>> Bulk<T> {
     /// Forgets the fill. The obstacle stays, because it explains the control records.
     pub(crate) fn end(&mut self) {
         (self.is_wanted, self.run) = (false, None);
-    }
-
-    pub(crate) fn compared(&mut self, source_end: i64) {
-        self.compared_source_end = source_end;
-    }
-
-    pub(crate) fn compared_source_end(&self) -> i64 {
-        self.compared_source_end
     }
 
     /// Says before the first record whether the partition may need a bulk fill.

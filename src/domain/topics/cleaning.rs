@@ -54,6 +54,14 @@ const BACKOFF: &str = "log.cleaner.backoff.ms";
 /// A cleaner that sleeps longer between its passes would count as stuck.
 const LONGEST_BACKOFF_MS: i64 = 300_000;
 
+/// The time for which the cleaner keeps every record of a topic with these values in force.
+pub(crate) fn compaction_lag_ms(in_force: &Values) -> i64 {
+    in_force
+        .get(COMPACTION_LAG)
+        .and_then(|lag| lag.parse().ok())
+        .unwrap_or(0)
+}
+
 /// The values that a stage needs.
 pub(crate) fn stage_configs(stage: FillStage) -> &'static [(&'static str, &'static str)] {
     match stage {

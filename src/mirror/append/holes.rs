@@ -4,8 +4,9 @@
 use std::sync::Arc;
 
 use tokio::time::Instant;
+use tracing::warn;
 
-use crate::domain::fill::CONTROL_STEP;
+use crate::domain::fill::{CONTROL_STEP, spoils_times};
 use crate::domain::partition::Cause;
 use crate::mirror::context::Context;
 use crate::mirror::effects::Effects;
@@ -14,6 +15,7 @@ use crate::mirror::memory::Memory;
 use crate::mirror::partition::{Partition, Queued};
 use crate::mirror::turns;
 use crate::wire::empties::Empties;
+use crate::wire::fillers::FILLER_TIME;
 
 /// Begins to fill the next hole of a partition, if this process may decide. True for the partition's first hole.
 pub(crate) fn fill(partition: &mut Partition, cx: &Context, effects: &mut Effects) -> bool {
@@ -37,6 +39,19 @@ pub(crate) fn fill(partition: &mut Partition, cx: &Context, effects: &mut Effect
         machine.fill(end_offset, is_first || is_gap)
     });
     if partition.machine().is_filling() {
+        let means = partition.means(cx);
+        if hole.begun.is_none()
+            && partition
+                .stretch()
+                .is_some_and(|stretch| spoils_times(stretch, means))
+        {
+            let name = partition.name();
+            warn!(
+                mirror = %cx.name, topic = %name.topic, partition = name.partition, offset = hole.first_offset,
+                "control records fill this gap, so a look-up of an earlier time can find no offset until the first segment of the copy \
+                 is deleted; run truemirror verify before you reset a group by time"
+            );
+        }
         partition.queue_mut().begin_hole(Instant::now());
     }
     is_first
@@ -58,11 +73,7 @@ pub(super) fn queue_prefix(
     if turns::takes(partition, cx, effects) || gaps::takes(partition, cx, effects) {
         return;
     }
-    // A bulk fill ends with an old record, which rolls a segment only if the segment begins with an older one.
-    let timestamp = match partition.bulk().is_wanted() {
-        true => 0,
-        false => (cx.parts.wall_clock_ms)(),
-    };
+
     let config = partition.machine().config();
     let (depth, batch_bytes, queue) = (
         config.max_in_flight,
@@ -74,7 +85,7 @@ pub(super) fn queue_prefix(
             queue.reading().offset,
             prefix.end_offset,
             batch_bytes,
-            timestamp,
+            FILLER_TIME,
         ) {
             Ok(batch) => queue.push(Queued::new(batch, Arc::new(memory.hold(broker, 0)))),
             Err(error) => {

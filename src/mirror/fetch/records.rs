@@ -185,6 +185,7 @@ pub(crate) fn source_log_read(
     };
     partition.logs_mut().source_start = Some(start);
     if start > offset {
+        partition.source_end_listed(end);
         partition.bridge_gap(start, cx, effects);
     } else if end < offset && !fetch_queue_again(partition, effects) {
         let reason = format!(

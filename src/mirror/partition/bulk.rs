@@ -42,7 +42,7 @@ impl Partition {
         }
         let copied = self.machine.acknowledged_end();
         let first = copied.max(self.logs.source_start.unwrap_or(0));
-        let ahead = Stretch::between(Kind::Holes, first, self.bulk.compared_source_end());
+        let ahead = Stretch::between(Kind::Holes, first, self.listed_source_end);
         let worst = Stretch {
             holes: ahead.missing.div_ceil(2),
             ..ahead

@@ -46,17 +46,27 @@ impl Partition {
         self.queue.holes_up_to(end.unwrap_or(0))
     }
 
+    pub(crate) fn source_end_listed(&mut self, end: i64) {
+        self.listed_source_end = end;
+    }
+
     /// `may_bulk` is true. A caller that knows of an obstacle overrides it.
     pub(crate) fn means(&self, cx: &Context) -> Means {
         let fill = cx.parts.config.fill;
         let topic = cx.topics.topics.get(&self.name.topic);
         let partitions = topic.and_then(|topic| u32::try_from(topic.partitions).ok());
+        let fetched_end = self
+            .logs
+            .source_ends
+            .map_or(0, |ends| ends.last_stable_offset);
+        let source_end = fetched_end.max(self.listed_source_end);
         Means {
             method: fill.method,
             threshold: fill.threshold,
             partitions: partitions.unwrap_or(1),
             may_lead: self.turn().may_lead(),
             may_bulk: true,
+            source_offsets: source_end.saturating_sub(self.logs.source_start.unwrap_or(0)),
         }
     }
 

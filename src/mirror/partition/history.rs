@@ -53,7 +53,7 @@ impl Partition {
             agreed.source_log_start_offset,
             agreed.destination_log_start_offset,
         );
-        self.bulk.compared(agreed.source_log_end_offset);
+        self.source_end_listed(agreed.source_log_end_offset);
         let log_end = agreed.destination_log_end_offset;
         let left_out = agreed.left_out.iter().map(|one| one.first_offset).min();
         self.queue.agreed(agreed.source_epoch, agreed.left_out);

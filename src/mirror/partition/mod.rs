@@ -74,6 +74,8 @@ pub(crate) struct Partition {
     late: LateRequests<Instant>,
     /// The end of the source's log, while the destination is ahead by the control records of a stop. The source's next batch ends the wait.
     source_ends_at: Option<i64>,
+    /// The end of the source's log at the last comparison or gap. No fetch has named it at these moments.
+    listed_source_end: i64,
     up_to_date: UpToDate<Instant>,
     progress: Progress<Instant>,
     left_behind: Option<LeftBehind>,
@@ -123,6 +125,7 @@ impl Partition {
             own: OwnRound::default(),
             late: LateRequests::of_next_owner(Instant::now()),
             source_ends_at: None,
+            listed_source_end: 0,
             up_to_date: UpToDate::new(Instant::now()),
             progress: Progress::new(Instant::now()),
             left_behind: None,

@@ -1,0 +1,67 @@
+//! Looks up times in a log, as `offsetsForTimes` of a `read_committed` consumer does. Must not retry.
+//!
+//! An error is a message: the leader is unknown, has not responded, or refuses.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::cluster::{Cluster, Lane};
+use crate::domain::error_chain::chain;
+use crate::domain::types::{BrokerId, LeaderEpoch, TopicPartition};
+use crate::wire::api::list_offsets::{ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic};
+
+/// The place and the time of a record.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Timed {
+    pub(crate) offset: i64,
+    pub(crate) timestamp: i64,
+}
+
+/// The first record of this time or a later time. A control record counts too.
+pub(crate) async fn look_up(
+    cluster: &Cluster,
+    partition: &TopicPartition,
+    time: i64,
+    timeout: Duration,
+) -> Result<Option<Timed>, String> {
+    let failed = |cause: String| {
+        cluster.request_refresh();
+        format!(
+            "the {} does not look up a time in {partition}: {cause}",
+            cluster.side()
+        )
+    };
+    let (leader, _) = cluster
+        .leader(partition)
+        .ok_or_else(|| failed("it has no leader".to_owned()))?;
+    let connection = cluster.broker(leader, Lane::Compare).await;
+    let connection = connection.map_err(|error| failed(chain(&error).to_string()))?;
+    let wanted = ListOffsetsPartition {
+        partition_index: partition.partition,
+        current_leader_epoch: LeaderEpoch::NONE,
+        // Negative times stand for the ends of the log.
+        timestamp: time.max(0),
+    };
+    let request = ListOffsetsRequest {
+        replica_id: BrokerId(-1),
+        isolation_level: 1,
+        topics: vec![ListOffsetsTopic {
+            name: Arc::clone(&partition.topic),
+            partitions: vec![wanted],
+        }],
+    };
+    let response = connection.call(&request, timeout).await;
+    let topics = response
+        .map_err(|error| failed(chain(&error).to_string()))?
+        .topics;
+    let found = topics.into_iter().flat_map(|topic| topic.partitions).next();
+    let found = found.ok_or_else(|| failed("the response lacks the partition".to_owned()))?;
+    found
+        .error_code
+        .ok()
+        .map_err(|code| failed(code.to_string()))?;
+    Ok((found.offset >= 0).then_some(Timed {
+        offset: found.offset,
+        timestamp: found.timestamp,
+    }))
+}

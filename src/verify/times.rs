@@ -1,0 +1,98 @@
+//! Looks up the times of some compared records at both clusters. Must not compare records.
+
+use super::report::{Difference, LogRange, Outcome, PartitionReport};
+use super::sides::Sides;
+use crate::kafka::times::{Timed, look_up};
+use crate::wire::records::Record;
+
+/// The number of records of a partition whose times are looked up.
+const PROBES: i64 = 4;
+
+/// The last record with a time in each of some equal parts of a range.
+#[derive(Debug)]
+pub(super) struct Probes {
+    part_offsets: i64,
+    part_end: i64,
+    records: Vec<Timed>,
+}
+
+impl Probes {
+    pub(super) fn new(range: LogRange) -> Self {
+        Self {
+            part_offsets: range.end.saturating_sub(range.start) / PROBES + 1,
+            part_end: range.start,
+            records: Vec::new(),
+        }
+    }
+
+    /// Takes the next record that both logs have.
+    pub(super) fn add(
+        &mut self,
+        &Record {
+            offset, timestamp, ..
+        }: &Record,
+    ) {
+        if timestamp < 0 {
+            return;
+        }
+        if offset < self.part_end {
+            self.records.pop();
+        } else {
+            self.part_end = offset.saturating_add(self.part_offsets);
+        }
+        self.records.push(Timed { offset, timestamp });
+    }
+
+    /// Adds the result of the look-ups to the report of an equal partition.
+    pub(super) async fn compare(&self, sides: &Sides, report: &mut PartitionReport) {
+        let (partition, timeout, mut note) =
+            (&sides.partition, sides.options.request_timeout, None);
+        for &Timed { offset, timestamp } in &self.records {
+            // The source comes second: its retention can remove the record meanwhile, and the copy follows.
+            let copy = look_up(&sides.destination, partition, timestamp, timeout).await;
+            if copy
+                .as_ref()
+                .is_ok_and(|copy| copy.is_some_and(|copy| copy.timestamp == timestamp))
+            {
+                continue;
+            }
+            match (
+                look_up(&sides.source, partition, timestamp, timeout).await,
+                copy,
+            ) {
+                (Err(error), _) | (_, Err(error)) => {
+                    return report
+                        .notes
+                        .push(format!("look-ups by time were not compared: {error}"));
+                }
+                (Ok(Some(source)), Ok(None)) if source.offset <= offset => {
+                    report.outcome = Outcome::Different(not_found(timestamp, source.offset));
+                    return;
+                }
+                (Ok(Some(source)), Ok(Some(copy)))
+                    if copy.offset < source.offset && report.filled_offsets > 0 =>
+                {
+                    note = Some(format!(
+                        "a look-up of the time {timestamp} gives offset {} at the copy and {} at the source, because control records \
+                         have the time of the copy; a group that is reset by time reads more records",
+                        copy.offset, source.offset
+                    ));
+                }
+                _ => {}
+            }
+        }
+        report.notes.extend(note);
+    }
+}
+
+fn not_found(time: i64, offset: i64) -> Difference {
+    Difference {
+        offset: Some(offset),
+        reason: format!(
+            "the records are equal, but a look-up of the time {time} finds no offset at the copy, so a group that is reset to this time \
+             skips to the end. Removed fillers with the time of the copy are still in a segment. Reset groups by offset until retention \
+             has deleted this segment, or mirror the topic again: docs/failures.md#mirror-a-topic-again"
+        ),
+        ..Difference::default()
+    }
+}
