@@ -7,6 +7,7 @@ use super::cluster::{Cluster, Lane};
 use super::reader::{ReadError, ReadOptions, VisibleReader};
 use super::record_format::same;
 use crate::domain::types::TopicPartition;
+use crate::wire::fillers::{FILLER_TIME, is_filler};
 use crate::wire::records::Record;
 
 /// The numbers of offsets at the end of a copy that are searched for a record, one after the other.
@@ -51,7 +52,12 @@ pub(crate) async fn is_at_source(
 async fn last_record(mut reader: VisibleReader) -> Result<Option<Record>, ReadError> {
     let (mut last, mut undecided) = (None, None);
     while let Some(mut batch) = reader.next().await? {
-        match (batch.aborts, batch.records.pop()) {
+        // A filler of a bulk fill can stand for a marker or an aborted record of the source.
+        let record = batch
+            .records
+            .drain(..)
+            .rfind(|record| record.timestamp != FILLER_TIME || !is_filler(record));
+        match (batch.aborts, record) {
             (Some(aborts), _) => {
                 let ended = undecided.take_if(|(producer, _)| *producer == batch.producer_id);
                 if let Some((_, record)) = ended.filter(|_| !aborts) {

@@ -88,6 +88,12 @@ pub(crate) fn config_changes(
         .collect()
 }
 
+/// True if a stop moves a copied group to the `start` of a log. With a lower offset `here`, or with none, its consumers would apply
+/// `auto.offset.reset`. If the last commits `are_copied`, a group without an offset has none at the source either.
+pub(crate) fn goes_to_start(here: Option<i64>, start: i64, are_copied: bool) -> bool {
+    here.map_or(!are_copied, |offset| offset < start)
+}
+
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;

@@ -7,8 +7,14 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::time::timeout;
 use tracing::warn;
 
-/// A topic that is being stopped waits this long for its last round at most.
+/// The time limit for the last copy of a topic's commits.
 pub(super) const LAST_ROUND: Duration = Duration::from_secs(5);
+
+/// A stop waits this much longer for the repair of invalid commits. A coordinator of the destination can be moving.
+const REPAIR_LIMIT: Duration = Duration::from_secs(15);
+
+pub(super) const UNCHECKED: &str = "the stop cannot make sure that each group has an offset within the log. Start the consumers with \
+    auto.offset.reset=earliest, or they can skip to the end";
 
 /// A topic that is being stopped, and the sender that reports the end of its last round.
 pub(crate) type Wanted = (Arc<str>, oneshot::Sender<()>);
@@ -25,7 +31,7 @@ impl LastRound {
         (Self(sender), receiver)
     }
 
-    /// Requests a last round of this topic. Returns when the round is over, or after a few seconds.
+    /// Requests a last round of this topic. Returns when the round is over, or at its time limit.
     pub async fn of(&self, topic: &Arc<str>) {
         let (done, wait) = oneshot::channel();
         let requested = async {
@@ -34,11 +40,9 @@ impl LastRound {
                 wait.await.ok();
             }
         };
-        if timeout(LAST_ROUND, requested).await.is_err() {
-            warn!(
-                %topic, limit = ?LAST_ROUND,
-                "the last copy of group offsets has not ended in time: groups can continue at the offsets of an earlier round"
-            );
+        let limit = LAST_ROUND + REPAIR_LIMIT;
+        if timeout(limit, requested).await.is_err() {
+            warn!(%topic, ?limit, "{UNCHECKED}");
         }
     }
 }

@@ -8,6 +8,7 @@
 
 mod commit;
 mod inherited;
+mod invalid_commits;
 mod last_round;
 mod offsets;
 mod read;
@@ -23,11 +24,11 @@ use std::time::Duration;
 use futures::future::join_all;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
-use tracing::{debug, info};
+use tracing::{debug, info, warn};
 
 use self::commit::commit;
 pub use self::last_round::LastRound;
-use self::last_round::{LAST_ROUND, Wanted, waiting};
+use self::last_round::{LAST_ROUND, UNCHECKED, Wanted, waiting};
 use self::offsets::{Copies, Here, Offsets, OurOffsets};
 pub(super) use self::read::read_all;
 use self::records::Recorded;
@@ -40,13 +41,11 @@ use crate::coordinator::Unavailable;
 use crate::domain::failover::forecast::repeated;
 use crate::domain::state_topic::group_records::{Ends, GroupKey, all_commits, commits_key};
 use crate::domain::state_topic::state::{DesiredState, PartitionState};
-use crate::domain::state_topic::values::MirrorPartition;
+use crate::domain::state_topic::values::{MirrorPartition, PartitionValue};
 use crate::domain::status::JobName;
 use crate::domain::types::{BrokerId, TopicPartition};
 use crate::kafka::cluster::{Lane, Topics};
-use crate::kafka::group_offsets::{
-    GroupCallError, Logs, coordinators, has_members, list_groups, logs, read_offsets_at,
-};
+use crate::kafka::group_offsets::{GroupCallError, Logs, has_members, list_groups, logs};
 use crate::kafka::tools::in_prose;
 use crate::sync::context::MirrorContext;
 use crate::sync::jobs::RoundError;
@@ -203,15 +202,50 @@ impl Job {
     }
 
     /// No later round repairs the last round of a topic, so it is repeated after a retriable error.
-    async fn last_round(&mut self, scope: &Scope) {
+    /// True if all commits have arrived.
+    async fn copy_last_commits(&mut self, scope: &Scope) -> bool {
         let mut unreached = 0_u32;
         while unreached < LAST_ROUND_TRIES && !self.is_source_silent(unreached > 0).await {
             match self.round(scope).await {
                 Some(Err(RoundError::Passing(_))) => {}
                 Some(Err(RoundError::Unreached(_))) => unreached = unreached.saturating_add(1),
-                Some(Ok(()) | Err(RoundError::Failed(_) | RoundError::Said(_))) | None => return,
+                Some(Ok(())) | None => return self.context.source_contact.view().reachable,
+                Some(Err(RoundError::Failed(_) | RoundError::Said(_))) => return false,
             }
             sleep(LAST_ROUND_PAUSE).await;
+        }
+        false
+    }
+
+    /// Copies the last commits of stopped topics if the source responds, and leaves no copied group outside of their logs.
+    async fn last_round(&mut self, scope: &Scope) {
+        let is_copied = timeout(LAST_ROUND, self.copy_last_commits(scope)).await == Ok(true);
+        let copies = self.copies(scope);
+        if !is_copied && let Some(first) = copies.keys().next() {
+            warn!(
+                mirror = %self.context.mirror, topic = %first.topic, partitions = copies.len(),
+                "the stop cannot copy the last group offsets, so groups continue at the offsets of an earlier round. A group that began \
+                 to read a topic after that round has no offset here: start it with auto.offset.reset=earliest"
+            );
+        }
+        loop {
+            match Box::pin(invalid_commits::repair(
+                &self.context,
+                &copies,
+                &self.shares,
+                is_copied,
+            ))
+            .await
+            {
+                Ok(()) => return,
+                Err(RoundError::Passing(_) | RoundError::Unreached(_)) => {
+                    self.context.destination.request_refresh();
+                    sleep(LAST_ROUND_PAUSE).await;
+                }
+                Err(RoundError::Failed(error) | RoundError::Said(error)) => {
+                    return warn!(mirror = %self.context.mirror, error, "{UNCHECKED}");
+                }
+            }
         }
     }
 
@@ -293,7 +327,8 @@ impl Job {
             return Ok(took_over);
         }
         let found = self.read_source(&copies, stats).await;
-        let here = self.read_destination(&found, stats).await;
+        let groups: Vec<Arc<str>> = found.keys().cloned().collect();
+        let here = read::read_destination(&self.context, &groups, &self.shares, stats).await;
         self.ours.load(&records.all, &found, &here);
         let mut pending = self.ours.differing(&found, &here);
         if !pending.is_empty() {
@@ -365,28 +400,28 @@ impl Job {
         let model = self.context.states.model();
         let mirror = &self.context.mirror;
         let topics = model.topics(mirror);
-        let is_meant = |name: &TopicPartition, state: PartitionState| match scope {
-            Scope::All => {
-                let topic = topics.get(&name.topic);
-                let flows = matches!(
-                    state,
-                    PartitionState::Mirroring | PartitionState::EpochFencing
-                );
-                flows && topic.is_none_or(|topic| topic.desired == DesiredState::Mirroring)
-            }
-            Scope::Switching(switched) => {
-                let flows = matches!(
-                    state,
-                    PartitionState::Mirroring | PartitionState::EpochFencing
-                );
-                flows && switched.contains(&name.topic)
-            }
-            Scope::Stopped(topics) => {
-                topics.contains(&name.topic) && state == PartitionState::Stopped
+        let is_meant = |name: &TopicPartition, value: &PartitionValue| {
+            let flows = match value.state {
+                PartitionState::Mirroring | PartitionState::EpochFencing => true,
+                // A bulk fill copies records in this state.
+                PartitionState::LogTruncation => value.fill_stage.needs_cleaner(),
+                _ => false,
+            };
+            match scope {
+                Scope::All => {
+                    flows
+                        && topics
+                            .get(&name.topic)
+                            .is_none_or(|topic| topic.desired == DesiredState::Mirroring)
+                }
+                Scope::Switching(switched) => flows && switched.contains(&name.topic),
+                Scope::Stopped(topics) => {
+                    topics.contains(&name.topic) && value.state == PartitionState::Stopped
+                }
             }
         };
         let all = model.partitions_of(mirror).into_iter();
-        all.filter(|(key, value)| is_meant(&key.partition, value.state))
+        all.filter(|(key, value)| is_meant(&key.partition, value))
             .map(|(key, _)| {
                 let topic = topics.get(&key.partition.topic);
                 let topic_id = topic.map(|topic| topic.destination_topic_id);
@@ -474,71 +509,6 @@ impl Job {
         });
     }
 
-    /// Committed offsets of these groups at the destination. A group whose coordinator does not respond is left out: it waits for
-    /// the next round.
-    async fn read_destination(
-        &self,
-        found: &BTreeMap<Arc<str>, Offsets>,
-        stats: &mut RoundStats,
-    ) -> BTreeMap<Arc<str>, Here> {
-        let mut here = BTreeMap::new();
-        if found.is_empty() {
-            return here;
-        }
-        let groups: Vec<Arc<str>> = found.keys().cloned().collect();
-        let limit = self.context.request_timeout;
-        let places = match coordinators(&self.context.destination, &groups, limit).await {
-            Ok(places) => places,
-            Err(error) => {
-                stats.unreached("coordinators of groups", &error);
-                return here;
-            }
-        };
-        let mut by_broker: BTreeMap<BrokerId, Vec<Arc<str>>> = BTreeMap::new();
-        for (group, place) in places {
-            match place {
-                Ok(broker) => by_broker.entry(broker).or_default().push(group),
-                Err(code) => {
-                    let what = format!(
-                        "coordinator of group {} at the destination",
-                        in_prose(&group)
-                    );
-                    stats.of_group(&self.context.destination, &group, &what, code);
-                }
-            }
-        }
-        let is_share = |group: &Arc<str>| self.shares.contains(group);
-        let reads = by_broker.iter().map(|(broker, groups)| {
-            read_offsets_at(&self.context.destination, *broker, groups, is_share, limit)
-        });
-        for (broker, response) in by_broker.keys().zip(join_all(reads).await) {
-            let response = match response {
-                Ok(response) => response,
-                Err(error) => {
-                    let what = format!("groups of destination broker {broker}");
-                    stats.unreached(&what, &error);
-                    continue;
-                }
-            };
-            for (group, offsets) in response {
-                match offsets {
-                    Ok(offsets) => {
-                        let found = Here {
-                            coordinator: *broker,
-                            offsets,
-                        };
-                        here.insert(group, found);
-                    }
-                    Err(code) => {
-                        let what = format!("group {} at the destination", in_prose(&group));
-                        stats.of_group(&self.context.destination, &group, &what, code);
-                    }
-                }
-            }
-        }
-        here
-    }
-
     /// The offset at which a partition was stopped. Later offsets of the two logs mean different records.
     fn stopped_at(&self, scope: &Scope, name: &TopicPartition) -> Option<i64> {
         if !matches!(scope, Scope::Stopped(_)) {
@@ -603,7 +573,12 @@ impl Job {
         commits.retain(|group, offsets| {
             offsets.retain(|name, commit| match mismatches.get(name) {
                 None => true,
-                Some(Mismatch::Differs) => false,
+                // Without any commit the group would go to the end of the log.
+                Some(Mismatch::Differs) => {
+                    *commit =
+                        invalid_commits::commit_of(logs.get(name).map_or(0, |log| *log.start()));
+                    offset_here(group, name).is_none()
+                }
                 Some(Mismatch::Unknown) => {
                     let rises = offset_here(group, name).is_some_and(|at| at < commit.offset);
                     if rises {

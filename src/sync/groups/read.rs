@@ -1,12 +1,20 @@
-//! Reads the groups of all brokers of a cluster. Must not commit.
+//! Reads the groups of a cluster, and their offsets. Must not commit.
 
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
 
+use super::offsets::Here;
+use super::stats::RoundStats;
 use crate::domain::types::BrokerId;
 use crate::kafka::cluster::{Cluster, Lane};
-use crate::kafka::group_offsets::{BrokerGroups, GroupCallError, read_groups};
+use crate::kafka::group_offsets::{
+    BrokerGroups, GroupCallError, coordinators, read_groups, read_offsets_at,
+};
+use crate::kafka::tools::in_prose;
+use crate::sync::context::MirrorContext;
 
 /// By broker: its `wanted` groups with their offsets.
 pub(in crate::sync) async fn read_all(
@@ -21,4 +29,69 @@ pub(in crate::sync) async fn read_all(
     });
     let responses = join_all(requests).await;
     brokers.into_iter().zip(responses).collect()
+}
+
+/// Committed offsets of these groups at the destination. A group whose coordinator does not respond is left out: it waits for
+/// the next round.
+pub(super) async fn read_destination(
+    context: &MirrorContext,
+    groups: &[Arc<str>],
+    shares: &BTreeSet<Arc<str>>,
+    stats: &mut RoundStats,
+) -> BTreeMap<Arc<str>, Here> {
+    let mut here = BTreeMap::new();
+    if groups.is_empty() {
+        return here;
+    }
+    let limit = context.request_timeout;
+    let places = match coordinators(&context.destination, groups, limit).await {
+        Ok(places) => places,
+        Err(error) => {
+            stats.unreached("coordinators of groups", &error);
+            return here;
+        }
+    };
+    let mut by_broker: BTreeMap<BrokerId, Vec<Arc<str>>> = BTreeMap::new();
+    for (group, place) in places {
+        match place {
+            Ok(broker) => by_broker.entry(broker).or_default().push(group),
+            Err(code) => {
+                let what = format!(
+                    "coordinator of group {} at the destination",
+                    in_prose(&group)
+                );
+                stats.of_group(&context.destination, &group, &what, code);
+            }
+        }
+    }
+    let is_share = |group: &Arc<str>| shares.contains(group);
+    let reads = by_broker.iter().map(|(broker, groups)| {
+        read_offsets_at(&context.destination, *broker, groups, is_share, limit)
+    });
+    for (broker, response) in by_broker.keys().zip(join_all(reads).await) {
+        let response = match response {
+            Ok(response) => response,
+            Err(error) => {
+                let what = format!("groups of destination broker {broker}");
+                stats.unreached(&what, &error);
+                continue;
+            }
+        };
+        for (group, offsets) in response {
+            match offsets {
+                Ok(offsets) => {
+                    let found = Here {
+                        coordinator: *broker,
+                        offsets,
+                    };
+                    here.insert(group, found);
+                }
+                Err(code) => {
+                    let what = format!("group {} at the destination", in_prose(&group));
+                    stats.of_group(&context.destination, &group, &what, code);
+                }
+            }
+        }
+    }
+    here
 }

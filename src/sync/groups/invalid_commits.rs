@@ -1,0 +1,88 @@
+//! At a stop, moves copied groups without a valid commit to the start of the log. The start of a copy follows the source at once, and
+//! commits follow in rounds. Must not need the source.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use tracing::info;
+
+use super::commit::commit;
+use super::offsets::{Copies, Offsets, OurOffsets};
+use super::read::read_destination;
+use super::records::Recorded;
+use super::stats::RoundStats;
+use crate::domain::groups::goes_to_start;
+use crate::domain::state_topic::group_records::all_commits;
+use crate::domain::types::TopicPartition;
+use crate::kafka::committed::Committed;
+use crate::kafka::group_offsets::logs;
+use crate::sync::context::MirrorContext;
+use crate::sync::jobs::RoundError;
+
+pub(super) fn commit_of(offset: i64) -> Committed {
+    Committed {
+        offset,
+        metadata: "".into(),
+    }
+}
+
+/// `shares` names the share groups: their brokers move them to the start. `are_copied` is true if the source's last commits have arrived.
+pub(super) async fn repair(
+    context: &MirrorContext,
+    copies: &Copies,
+    shares: &BTreeSet<Arc<str>>,
+    are_copied: bool,
+) -> Result<(), RoundError> {
+    let records = Recorded::read(context)
+        .await
+        .map_err(|error| RoundError::Passing(error.to_string()))?;
+    let mut read: BTreeMap<Arc<str>, Vec<&TopicPartition>> = BTreeMap::new();
+    for (topic, group, _) in
+        all_commits(&records.all).filter(|(_, group, _)| !shares.contains(*group))
+    {
+        for (name, _) in
+            copies.range(TopicPartition::of(topic, 0)..=TopicPartition::of(topic, i32::MAX))
+        {
+            read.entry(Arc::clone(group)).or_default().push(name);
+        }
+    }
+    let names: BTreeSet<TopicPartition> = read.values().flatten().copied().cloned().collect();
+    let (groups, mut stats) = (Vec::from_iter(read.keys().cloned()), RoundStats::default());
+    let (logs, _) = logs(&context.destination, names, context.request_timeout).await;
+    let here = read_destination(context, &groups, shares, &mut stats).await;
+    let mut commits: BTreeMap<Arc<str>, Offsets> = BTreeMap::new();
+    for (group, found) in &here {
+        let mut moved = Offsets::new();
+        for name in read.remove(group).unwrap_or_default() {
+            let offset = found.offsets.get(name).map(|commit| commit.offset);
+            match logs.get(name).map(|log| *log.start()) {
+                None => stats.failed(format!("the destination gives no start of {name}"), true),
+                Some(start) if goes_to_start(offset, start, are_copied) => {
+                    _ = moved.insert(name.clone(), commit_of(start))
+                }
+                Some(_) => {}
+            }
+        }
+        if let Some((first, Committed { offset, .. })) = moved.first_key_value() {
+            info!(
+                mirror = %context.mirror, ?group, topic = %first.topic, partition = first.partition, offset, partitions = moved.len(),
+                "the group has no offset within the log of the copy; the stop moves it to the start"
+            );
+            commits.insert(Arc::clone(group), moved);
+        }
+    }
+    // No later round needs to know these commits.
+    commit(
+        context,
+        commits,
+        &here,
+        shares,
+        &mut OurOffsets::new(),
+        &mut stats,
+    )
+    .await;
+    stats.outcome()?;
+    stats
+        .deferred
+        .map_or(Ok(()), |members| Err(RoundError::Failed(members)))
+}
