@@ -10,7 +10,7 @@ use futures::StreamExt;
 use kafka_protocol::messages::MetadataRequest;
 use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
 use tokio::sync::{Notify, watch};
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 use tokio_util::sync::{CancellationToken, DropGuard};
 use tokio_util::task::TaskTracker;
 use tracing::{debug, info};
@@ -19,6 +19,7 @@ use super::backoff::Backoff;
 use super::connect::{Address, BadAddress, Connect, ConnectError, TcpConnector};
 use super::connection::{Connection, ConnectionOptions, LostReason, RequestError};
 use super::dial::Secured;
+use super::leaders::LowerEpochs;
 pub use super::leaders::{Leaders, Metadata, Node, PartitionMetadata, TopicMetadata};
 use super::pool::{Key, Pool, PoolOptions};
 pub use super::pool::{Lane, cluster_id_of};
@@ -179,6 +180,7 @@ struct Inner {
     cluster_id: Arc<OnceLock<Arc<str>>>,
     leaders: watch::Sender<Arc<Leaders>>,
     interest: Mutex<Vec<Arc<str>>>,
+    lower_epochs: Mutex<LowerEpochs>,
     refresh_wanted: Notify,
     tasks: TaskTracker,
 }
@@ -240,6 +242,7 @@ impl Cluster {
             cluster_id,
             leaders: watch::Sender::new(Arc::default()),
             interest: Mutex::default(),
+            lower_epochs: Mutex::default(),
             refresh_wanted: Notify::new(),
             tasks,
             options,
@@ -505,7 +508,12 @@ impl Inner {
 
     fn absorb(&self, metadata: &Metadata, everything: bool) {
         self.leaders.send_if_modified(|leaders| {
-            let changed = leaders.lacks(metadata, everything);
+            let mut lower = self.lower_epochs.lock().unwrap_or_else(PoisonError::into_inner);
+for topic in lower.expired(leaders, metadata, Instant::now()) {
+    info!(side = %self.options.side, %topic, "leader epochs have gone back, as after a restore of disks; truemirror follows them");
+    Arc::make_mut(leaders).topics.remove(&topic);
+}
+let changed = leaders.lacks(metadata, everything);
             if changed {
                 Arc::make_mut(leaders).absorb(metadata, everything);
             }

@@ -57,7 +57,11 @@ impl FetchSession {
     /// must not contain a partition twice.
     pub fn request(&mut self, wanted: &[Wanted], limits: FetchLimits) -> FetchRequest {
         if self.epoch == 0 {
-            self.reset();
+            // A request with the epoch 0 closes the session of its id.
+            *self = Self {
+                id: self.id,
+                ..Self::default()
+            };
         }
         let mut topics: Vec<FetchTopic> = Vec::new();
         for one in wanted {
@@ -141,6 +145,11 @@ impl FetchSession {
         self.id = session_id;
         self.epoch = self.epoch.checked_add(1).unwrap_or(1);
         true
+    }
+
+    /// Replaces the session with the next request. Its response has all partitions, also without a change.
+    pub(super) fn renew(&mut self) {
+        self.epoch = 0;
     }
 
     /// Forgets the session. The next request contains all partitions.
@@ -312,6 +321,23 @@ mod tests {
         assert_eq!(
             session.partition_of(&"t".into(), TopicId::default(), 1),
             None
+        );
+    }
+
+    #[test]
+    fn a_renewed_session_closes_the_old_session_and_names_unchanged_partitions() {
+        let (mut session, all) = (FetchSession::default(), [wanted(0, 5)]);
+        session.request(&all, LIMITS);
+        session.answered(ErrorCode::NONE, 77);
+        session.renew();
+        let request = session.request(&all, LIMITS);
+        assert_eq!(
+            (
+                request.session_id,
+                request.session_epoch,
+                request.topics.len()
+            ),
+            (77, 0, 1)
         );
     }
 }

@@ -118,6 +118,11 @@ impl Fetcher {
         }
     }
 
+    /// The next response has the ends of all partitions.
+    pub(crate) fn renew_session(&mut self) {
+        self.session.renew();
+    }
+
     /// The pauses that the broker has asked for since the last call.
     pub fn take_throttled(&mut self) -> Duration {
         let connection = self.connection.as_ref();

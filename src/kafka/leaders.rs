@@ -3,9 +3,11 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use kafka_protocol::messages::metadata_response::MetadataResponseTopic;
 use kafka_protocol::messages::{BrokerId as Id, MetadataResponse};
+use tokio::time::Instant;
 
 use super::connect::Address;
 use crate::domain::types::{BrokerId, LeaderEpoch, TopicId, TopicPartition};
@@ -203,6 +205,44 @@ impl Leaders {
             };
             self.topics.insert(Arc::clone(name), newest);
         }
+    }
+}
+
+/// A broker with outdated metadata catches up within this time, or the controller fences it.
+const OUTDATED_FOR: Duration = Duration::from_secs(15);
+
+/// By topic: since when all responses have had a lower leader epoch than is known. Epochs go back with disks from a snapshot.
+#[derive(Debug, Default)]
+pub(super) struct LowerEpochs(BTreeMap<Arc<str>, Instant>);
+
+impl LowerEpochs {
+    /// Takes a response. Returns the topics whose known epochs count no more.
+    pub(super) fn expired(
+        &mut self,
+        known: &Leaders,
+        response: &Metadata,
+        now: Instant,
+    ) -> Vec<Arc<str>> {
+        self.0.retain(|name, _| known.topics.contains_key(name));
+        let mut expired = Vec::new();
+        for (name, topic) in &response.topics {
+            let known = known
+                .topics
+                .get(name)
+                .filter(|known| known.topic_id == topic.topic_id);
+            let is_lower = |(index, found): (&i32, &PartitionMetadata)| {
+                known
+                    .and_then(|known| known.partitions.get(index))
+                    .is_some_and(|known| known.leader_epoch > found.leader_epoch)
+            };
+            if !topic.partitions.iter().any(is_lower) {
+                self.0.remove(name);
+            } else if *self.0.entry(Arc::clone(name)).or_insert(now) + OUTDATED_FOR <= now {
+                self.0.remove(name);
+                expired.push(Arc::clone(name));
+            }
+        }
+        expired
     }
 }
 

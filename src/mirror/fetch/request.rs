@@ -55,7 +55,7 @@ impl Request {
     pub(super) fn send(
         self,
         key: FetcherKey,
-        (lane, fetcher): (Lane, Fetcher),
+        (lane, mut fetcher): (Lane, Fetcher),
         partitions: &Partitions,
         memory: &mut Memory,
         cx: &Context,
@@ -82,6 +82,13 @@ impl Request {
             )
         };
         let (requested, wanted) = partitions.among(&self.members).map(describe).unzip();
+        // A session leaves out an idle partition, also if this process has forgotten its ends with its membership.
+        if partitions
+            .among(&self.members)
+            .any(|one| one.logs().source_ends.is_none())
+        {
+            fetcher.renew_session();
+        }
         let limits = FetchLimits {
             max_wait_ms: i32::try_from(self.max_wait.as_millis()).unwrap_or(i32::MAX),
             min_bytes: self.min_bytes.min(number(self.max_bytes)),

@@ -267,3 +267,25 @@ async fn backlogs_leave_memory_for_long_polls() {
     harness.fetched(key, with(10, 40));
     assert!(harness.is_fetching(key));
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_lower_leader_epoch_counts_when_no_response_has_had_the_higher_epoch_for_a_while() {
+    let mut harness = Harness::new();
+    let key = harness.mirroring(10);
+    let name = harness.partition(key).name().clone();
+    for (seconds, shown, known) in [
+        (0, 7, 7),
+        (0, 3, 7),
+        (14, 7, 7),
+        (1, 3, 7),
+        (14, 3, 7),
+        (1, 3, 3),
+    ] {
+        tokio::time::advance(Duration::from_secs(seconds)).await;
+        harness.lead(Side::Destination, 1, shown);
+        assert_eq!(
+            harness.mirror.cx.parts.destination.leader(&name),
+            Some((BrokerId(1), LeaderEpoch(known)))
+        );
+    }
+}
