@@ -10,6 +10,8 @@ use regex::Regex;
 pub struct NamePatterns {
     /// Shared, because many tasks of a mirror have a clone.
     compiled: Arc<Compiled>,
+    /// `mirror.topics.join_exclude`, in the `include` of a mirror's topics. The released structs around this one can get no field.
+    join_exclude: Option<Arc<Self>>,
 }
 
 #[derive(Clone, Default)]
@@ -132,13 +134,16 @@ fn search<'p>(patterns: &'p [Simple], at: usize, rest: &str, found: &mut Vec<&'p
 
 impl fmt::Debug for NamePatterns {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_list().entries(self.texts()).finish()
+        f.debug_list()
+            .entries(self.texts())
+            .entries(&self.join_exclude)
+            .finish()
     }
 }
 
 impl PartialEq for NamePatterns {
     fn eq(&self, other: &Self) -> bool {
-        self.texts().eq(other.texts())
+        self.texts().eq(other.texts()) && self.join_exclude == other.join_exclude
     }
 }
 
@@ -159,6 +164,19 @@ impl NameFilter {
     /// True if the filter selects `name`.
     pub fn matches(&self, name: &str) -> bool {
         self.include.matches(name) && !self.exclude.matches(name)
+    }
+
+    pub(super) fn with_join_exclude(mut self, topics: NamePatterns) -> Self {
+        self.include.join_exclude = (topics != NamePatterns::default()).then(|| Arc::new(topics));
+        self
+    }
+
+    /// False if `mirror.topics.join_exclude` names the topic.
+    pub(crate) fn allows_joining(&self, topic: &str) -> bool {
+        self.include
+            .join_exclude
+            .as_ref()
+            .is_none_or(|excluded| !excluded.matches(topic))
     }
 
     /// True if the filter selects both names with the same pattern.

@@ -383,7 +383,12 @@ fn read_topics(section: &Section<'_>) -> Topics {
         filter: NameFilter {
             include: read_patterns(section, "include", include),
             exclude: read_patterns(section, "exclude", section.texts("exclude", &["__.*"])),
-        },
+        }
+        .with_join_exclude(read_patterns(
+            section,
+            "join_exclude",
+            section.texts("join_exclude", &[]),
+        )),
         config_exclude: read_patterns(
             section,
             "config_exclude",

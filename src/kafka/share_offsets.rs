@@ -33,12 +33,7 @@ pub async fn fetch_share_offsets(
     groups: &[Arc<str>],
     timeout: Duration,
 ) -> Result<Vec<(Arc<str>, GroupOffsets)>, RequestError> {
-    let requested = groups.iter().map(|group| {
-        let requested = DescribeShareGroupOffsetsRequestGroup::default().with_group_id(text(group));
-        requested.with_topics(None)
-    });
-    let request = DescribeShareGroupOffsetsRequest::default().with_groups(requested.collect());
-    let response = connection.call(&request, timeout).await?;
+    let response = connection.call(&describe_request(groups), timeout).await?;
     let groups = response.groups.into_iter().map(|group| {
         let offsets = match ErrorCode(group.error_code) {
             ErrorCode::NONE => offsets(group.topics),
@@ -48,6 +43,35 @@ pub async fn fetch_share_offsets(
         (group.group_id.as_str().into(), offsets)
     });
     Ok(groups.collect())
+}
+
+fn describe_request(groups: &[Arc<str>]) -> DescribeShareGroupOffsetsRequest {
+    let requested = groups.iter().map(|group| {
+        let requested = DescribeShareGroupOffsetsRequestGroup::default().with_group_id(text(group));
+        requested.with_topics(None)
+    });
+    DescribeShareGroupOffsetsRequest::default().with_groups(requested.collect())
+}
+
+/// The topics of these share groups, also without a start offset. `None` if their coordinator is moving or loading.
+pub(crate) async fn shared_topics(
+    connection: &Connection,
+    groups: &[Arc<str>],
+    timeout: Duration,
+) -> Result<Option<Vec<Arc<str>>>, RequestError> {
+    let groups = connection
+        .call(&describe_request(groups), timeout)
+        .await?
+        .groups;
+    let is_known = !groups
+        .iter()
+        .any(|group| passes(ErrorCode(group.error_code)));
+    let topics = groups.iter().flat_map(|group| &group.topics);
+    Ok(is_known.then(|| {
+        topics
+            .map(|topic| topic.topic_name.as_str().into())
+            .collect()
+    }))
 }
 
 fn offsets(topics: Vec<DescribeShareGroupOffsetsResponseTopic>) -> GroupOffsets {

@@ -10,11 +10,12 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use super::ownership::{Members, Ownership};
+use super::share_groups::SharedTopics;
 use crate::config;
 use crate::coordinator::Handle;
 use crate::domain::status::MirrorStatus;
 use crate::domain::topics::desired::TopicSet;
-use crate::kafka::cluster::Cluster;
+use crate::kafka::cluster::{Cluster, Side};
 use crate::kafka::contact::Contact;
 use crate::kafka::group::GroupHandle;
 use crate::metrics::Metrics;
@@ -75,6 +76,7 @@ pub(crate) struct Context {
     pub(crate) topics: Arc<TopicSet>,
     pub(crate) ownership: Ownership,
     pub(crate) members: Members,
+    pub(crate) shared_topics: SharedTopics,
     /// How long the destination remembers producers. No partition starts before it is known.
     pub(crate) producer_expiration: Option<Duration>,
     pub(crate) started_at: Instant,
@@ -89,6 +91,7 @@ impl Context {
             topics: Arc::default(),
             ownership: Ownership::new(parts.group.clone()),
             members: Members::default(),
+            shared_topics: SharedTopics::default(),
             producer_expiration: None,
             started_at: Instant::now(),
             is_ending: false,
@@ -104,6 +107,18 @@ impl Context {
     /// The destination and the time limit for a request.
     pub(crate) fn destination(&self) -> (Cluster, Duration) {
         (self.parts.destination.clone(), self.parts.request_timeout)
+    }
+
+    pub(crate) fn cluster(&self, side: Side) -> (Cluster, Duration) {
+        match side {
+            Side::Source => self.source(),
+            Side::Destination => self.destination(),
+        }
+    }
+
+    /// True if several batches of the source topic may become one batch.
+    pub(crate) fn may_join(&self, topic: &str) -> bool {
+        self.parts.config.topics.filter.allows_joining(topic) && !self.shared_topics.may_have(topic)
     }
 
     /// Raises a counter whose labels are the mirror and `label`.

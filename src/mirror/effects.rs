@@ -73,6 +73,7 @@ pub(crate) enum Timer {
     WriteState(PartitionKey),
     Starts,
     RestingEnds,
+    ShareGroups(Side),
     Turn,
     RateLimit(Side),
 }

@@ -15,6 +15,7 @@
 
 mod append;
 mod bulk;
+mod changes;
 mod compare;
 mod config_holds;
 mod context;
@@ -29,6 +30,7 @@ mod partition;
 mod rate_limit;
 mod response;
 mod retention;
+mod share_groups;
 #[cfg(test)]
 mod simulation;
 mod state_reader;
@@ -44,12 +46,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::FutureExt;
-use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until};
 use tracing::warn;
 
 use self::append::{Appenders, Markers, Reads};
 use self::bulk::Bulks;
+use self::changes::Changes;
 use self::compare::{Aligner, Verifier};
 use self::config_holds::ConfigHolds;
 use self::context::Context;
@@ -69,8 +71,7 @@ use self::stop::Stops;
 use self::turns::Turns;
 use crate::domain::append::{AppendMachine, Effect, PRODUCER_EXPIRATION};
 use crate::domain::partition::{Event, State};
-use crate::kafka::cluster::{Leaders, Side};
-use crate::kafka::group::Membership;
+use crate::kafka::cluster::Side;
 
 /// When the mirror ends, it awaits the responses in flight for this time. If a response is missing, the next start reads the destination's
 /// log.
@@ -109,14 +110,6 @@ struct Mirror {
     reporter: Reporter,
 }
 
-/// Notifications from other tasks.
-struct Changes {
-    states: watch::Receiver<u64>,
-    membership: watch::Receiver<Arc<Membership>>,
-    source_leaders: watch::Receiver<Arc<Leaders>>,
-    destination_leaders: watch::Receiver<Arc<Leaders>>,
-}
-
 impl Mirror {
     fn new(parts: MirrorParts) -> Self {
         let (cx, mut effects) = (Context::new(parts), Effects::default());
@@ -126,6 +119,8 @@ impl Mirror {
             Timer::ProducerExpiration,
             Timer::Starts,
             Timer::RestingEnds,
+            Timer::ShareGroups(Side::Source),
+            Timer::ShareGroups(Side::Destination),
         ] {
             effects.wake_at(cx.started_at, timer);
         }
@@ -134,12 +129,7 @@ impl Mirror {
             effects,
             partitions: Partitions::default(),
             memory: Memory::new(Arc::clone(&cx.parts.memory_bytes)),
-            changes: Changes {
-                states: cx.parts.states.model().watch(),
-                membership: cx.parts.group.membership(),
-                source_leaders: cx.parts.source.watch(),
-                destination_leaders: cx.parts.destination.watch(),
-            },
+            changes: Changes::of(&cx.parts),
             turns: Turns::new(fetchers.pace(), appenders.pace(), &cx),
             fetchers,
             appenders,
@@ -492,6 +482,11 @@ impl Mirror {
                 status::resting_ends_read(partitions, &source, &destination, effects)
             }
             Response::Readers(found) => self.gaps.groups_read(&found, partitions, effects),
+            Response::ShareGroups(search) => {
+                let pause = search.pause(cx.parts.config.metadata_refresh_interval);
+                effects.wake_in(pause, Timer::ShareGroups(search.side));
+                cx.shared_topics.add(search, &cx.name);
+            }
             Response::OwnEnd(key, end, found) => {
                 gaps::own_end_read(partitions, (key, end), found, cx, effects)
             }
@@ -626,6 +621,9 @@ impl Mirror {
                 retention::read_starts(partitions, cx, effects);
             }
             Timer::RestingEnds => status::read_resting_ends(partitions, cx, effects),
+            Timer::ShareGroups(side) => {
+                effects.send(share_groups::search(cx.cluster(side)).map(Response::ShareGroups));
+            }
             Timer::Turn => self.advance_turns(),
             Timer::RateLimit(Side::Source) => self.fetchers.end_rate_limit(),
             Timer::RateLimit(Side::Destination) => self.appenders.end_rate_limit(),

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use super::keys::{FetcherKey, LaneKey, MarkerLane, PartitionKey, Tag};
 use super::offsets::NoEnds;
+use super::share_groups::Search;
 use crate::coordinator::{Unavailable, WriteResponse};
 use crate::domain::append::{self, EndRead, FillResponse, ProducerEntry};
 use crate::domain::fill::FillStage;
@@ -69,6 +70,7 @@ pub(crate) enum Response {
     /// The ends of the source's logs, and the high watermarks of the destination's.
     RestingEnds(Vec<(Tag, SourceEnds)>, Vec<(Tag, i64)>),
     Readers(Result<Readers, String>),
+    ShareGroups(Search),
     /// The end of a stopped log with a gap, and the end of our own batches in it.
     OwnEnd(PartitionKey, i64, Result<i64, String>),
     Bulk(BulkResponse),

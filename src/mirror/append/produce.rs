@@ -120,7 +120,11 @@ pub(super) fn draft(
             again.push(key);
             continue;
         }
-        let Some(span) = joiner.next(partition, memory, lane, is_backlog, limit - drafted) else {
+        let span = match cx.may_join(&partition.name().topic) {
+            true => joiner.next(partition, memory, lane, is_backlog, limit - drafted),
+            false => partition.queue().next_span(),
+        };
+        let Some(span) = span else {
             continue;
         };
         // The first hole waits for the high watermark in any case.

@@ -16,6 +16,7 @@ use std::sync::LazyLock;
 
 use futures::future::BoxFuture;
 use tokio::sync::mpsc;
+use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 use super::keys::{LaneKey, MarkerLane};
@@ -40,6 +41,7 @@ use crate::kafka::connect::{Address, BoxStream, Connect, ConnectError};
 use crate::kafka::contact::Contact;
 use crate::kafka::fetcher::{FetchOutcome, Fetched, Fetcher};
 use crate::kafka::group::GroupHandle;
+use crate::kafka::group::Membership;
 use crate::metrics::Metrics;
 use crate::verify::alignment::{Agreed, Alignment};
 use crate::wire::batch::RawBatch;
@@ -185,6 +187,7 @@ impl Harness {
             membership,
             _channels: channels,
         };
+        harness.mirror.cx.shared_topics = share_groups::SharedTopics::none();
         harness.mirror.cx.producer_expiration = Some(Duration::from_secs(86_400));
         harness.lead(Side::Source, 1, 1);
         harness.lead(Side::Destination, 1, 1);

@@ -1,0 +1,27 @@
+//! The notifications that the task of a mirror gets from other tasks. Must not act on them.
+
+use std::sync::Arc;
+
+use tokio::sync::watch;
+
+use super::context::MirrorParts;
+use crate::kafka::cluster::Leaders;
+use crate::kafka::group::Membership;
+
+pub(super) struct Changes {
+    pub(super) states: watch::Receiver<u64>,
+    pub(super) membership: watch::Receiver<Arc<Membership>>,
+    pub(super) source_leaders: watch::Receiver<Arc<Leaders>>,
+    pub(super) destination_leaders: watch::Receiver<Arc<Leaders>>,
+}
+
+impl Changes {
+    pub(super) fn of(parts: &MirrorParts) -> Self {
+        Self {
+            states: parts.states.model().watch(),
+            membership: parts.group.membership(),
+            source_leaders: parts.source.watch(),
+            destination_leaders: parts.destination.watch(),
+        }
+    }
+}

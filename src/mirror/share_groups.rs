@@ -1,0 +1,114 @@
+//! Finds the topics that share groups read. A broker locks a whole batch for one worker, so the lock of a joined batch would expire before
+//! its records are done. Must not join batches.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::join_all;
+use tracing::{debug, info};
+
+use crate::domain::error_chain::chain;
+use crate::domain::groups::{GroupKind, group_kind};
+use crate::domain::types::BrokerId;
+use crate::kafka::cluster::{Cluster, Lane, Side};
+use crate::kafka::group_offsets::{GroupCallError, list_groups};
+use crate::kafka::share_offsets::{knows_share_groups, shared_topics};
+
+/// The pause after a search that a broker has not responded to.
+const RETRY_PAUSE: Duration = Duration::from_secs(2);
+
+/// The result of a search at one cluster.
+#[derive(Debug)]
+pub(crate) struct Search {
+    pub(super) side: Side,
+    /// Every broker has responded.
+    is_complete: bool,
+    topics: Vec<Arc<str>>,
+}
+
+impl Search {
+    /// The time until the next search.
+    pub(super) fn pause(&self, usual: Duration) -> Duration {
+        if self.is_complete { usual } else { RETRY_PAUSE }
+    }
+}
+
+/// The topics that a share group of either cluster has read since the start of the mirror.
+#[derive(Debug, Default)]
+pub(crate) struct SharedTopics {
+    topics: BTreeSet<Arc<str>>,
+    knows_source: bool,
+}
+
+impl SharedTopics {
+    /// True also until all brokers of the source have listed their groups once.
+    pub(super) fn may_have(&self, topic: &str) -> bool {
+        !self.knows_source || self.topics.contains(topic)
+    }
+
+    pub(super) fn add(&mut self, search: Search, mirror: &str) {
+        self.knows_source |= search.side == Side::Source && search.is_complete;
+        for topic in search.topics {
+            if self.topics.insert(Arc::clone(&topic)) {
+                info!(%mirror, %topic, side = %search.side, "a share group reads the topic, so truemirror joins none of its batches");
+            }
+        }
+    }
+
+    #[cfg(test)]
+    pub(super) fn none() -> Self {
+        Self {
+            knows_source: true,
+            ..Self::default()
+        }
+    }
+}
+
+/// Lists the share groups of all brokers, as soon as the cluster has named its brokers.
+pub(super) async fn search((cluster, timeout): (Cluster, Duration)) -> Search {
+    let mut known = cluster.watch();
+    tokio::time::timeout(timeout, known.wait_for(|known| !known.brokers.is_empty()))
+        .await
+        .ok();
+    let brokers: Vec<BrokerId> = cluster.leaders().brokers.keys().copied().collect();
+    let mut search = Search {
+        side: cluster.side(),
+        is_complete: !brokers.is_empty(),
+        topics: Vec::new(),
+    };
+    for found in join_all(
+        brokers
+            .into_iter()
+            .map(|broker| topics_at(&cluster, broker, timeout)),
+    )
+    .await
+    {
+        let topics = found.unwrap_or_else(|error| {
+            debug!(side = %search.side, error = %chain(&error), "share groups are listed later");
+            None
+        });
+        search.is_complete &= topics.is_some();
+        search.topics.extend(topics.unwrap_or_default());
+    }
+    search
+}
+
+async fn topics_at(
+    cluster: &Cluster,
+    broker: BrokerId,
+    timeout: Duration,
+) -> Result<Option<Vec<Arc<str>>>, GroupCallError> {
+    let connection = cluster.broker(broker, Lane::Groups).await?;
+    let mut groups = Vec::new();
+    if knows_share_groups(&connection) {
+        let listed = list_groups(&connection, timeout).await?.into_iter();
+        let shares = listed
+            .filter(|one| group_kind(&one.protocol_type, &one.group_type) == GroupKind::Share);
+        groups.extend(shares.map(|one| one.group_id.as_str().into()));
+    }
+    if groups.is_empty() {
+        return Ok(Some(Vec::new()));
+    }
+    Ok(shared_topics(&connection, &groups, timeout).await?)
+}
