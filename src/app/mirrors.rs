@@ -436,9 +436,9 @@ impl Mirrors {
             let client_id = connection.client_id.as_str().into();
             sync_jobs.push(Box::pin(quotas::run(context.clone(), client_id)));
         }
-        let more = (upstream, mirror.topics.on_unselected);
+        let more = (upstream.clone(), mirror.topics.on_unselected);
         let preparing = topics::run_with(context, options, more, sets, hold_wanted);
-        let copying = mirror::run(MirrorParts {
+        let parts = MirrorParts {
             config: mirror.clone(),
             memory_bytes: Arc::clone(&self.memory_share),
             verify: config.verify,
@@ -456,7 +456,8 @@ impl Mirrors {
             unfenced_wait: config.group.session_timeout + DRAIN,
             takeover,
             stop: stop.clone(),
-        });
+        };
+        let copying = mirror::run_with(parts, upstream);
         let name = mirror.name.clone();
         let ended = stop.clone();
         self.tasks.spawn(async move {

@@ -13,13 +13,14 @@ use crate::domain::fill::FillStage;
 use crate::domain::shard::Shard;
 use crate::domain::state_topic::group_records::{GroupKey, GroupRecords};
 use crate::domain::state_topic::route;
-use crate::domain::state_topic::state::DesiredState;
+use crate::domain::state_topic::state::{DesiredState, PartitionState};
 use crate::domain::state_topic::values::{
     CoordinatorValue, LastMirrorEpochsValue, MirrorPartition, MirrorValue, PartitionValue,
     StateKey, StateRecord, StateValue, StoppedTopicValue, TopicValue,
 };
 use crate::domain::topics::cleaning::{is_recorded, topic_stage};
 use crate::domain::types::TopicId;
+use crate::kafka::cluster::Cluster;
 
 /// One state partition as it was read.
 #[derive(Debug, Default)]
@@ -452,13 +453,25 @@ impl ReadModel {
     pub(crate) fn filled_topics(
         &self,
         of: &Arc<str>,
+        (source, destination): (&Cluster, &Cluster),
     ) -> BTreeMap<Arc<str>, (TopicValue, FillStage)> {
         let shards = self.read();
         let shards = || shards.iter().map(Followed::shown);
-        let mut staged: BTreeMap<&Arc<str>, Vec<&PartitionValue>> = BTreeMap::new();
+        let mut staged: BTreeMap<&Arc<str>, Vec<(&PartitionValue, bool)>> = BTreeMap::new();
         for (key, value) in shards().flat_map(|shard| shard.partitions_of(of)) {
             if value.fill_stage.needs_cleaner() {
-                staged.entry(&key.partition.topic).or_default().push(value);
+                let is_led_at = |cluster: &Cluster| {
+                    cluster
+                        .leaders()
+                        .partition(&key.partition)
+                        .is_none_or(|found| found.leader.is_some())
+                };
+                let is_led = is_led_at(destination)
+                    && (value.state == PartitionState::Stopping || is_led_at(source));
+                staged
+                    .entry(&key.partition.topic)
+                    .or_default()
+                    .push((value, is_led));
             }
         }
         let mut filled = BTreeMap::new();

@@ -8,7 +8,8 @@ use tokio::time::{sleep, timeout};
 use super::ReadModel;
 use super::earlier::Earlier;
 use crate::domain::failover::forgotten_producers::Successor;
-use crate::domain::state_topic::state::PartitionState;
+use crate::domain::fill::FillStage;
+use crate::domain::state_topic::state::{DesiredState, PartitionState};
 use crate::domain::state_topic::values::MirrorPartition;
 use crate::domain::topics::desired::{TopicIdentity, Wanted, sight};
 use crate::domain::types::{TopicId, TopicPartition};
@@ -113,6 +114,27 @@ impl Upstream {
     pub(crate) fn has_copied_into(&self, topic: &Arc<str>, topic_id: TopicId) -> bool {
         self.model()
             .is_some_and(|model| model.has_copied_into(topic, topic_id))
+    }
+
+    /// The mirror into the source that fills this partition, or may be about to.
+    pub(crate) fn filling(&self, name: &TopicPartition, topic_id: TopicId) -> Option<Arc<str>> {
+        let model = self.model()?;
+        model.mirrors().into_keys().find(|mirror| {
+            let Some(topic) = model.topic(mirror, &name.topic) else {
+                return false;
+            };
+            let value = model
+                .partition(&MirrorPartition::new(mirror, &name.topic, name.partition))
+                .unwrap_or_default();
+            let begins = topic.desired == DesiredState::Mirroring
+                && !topic.restored_configs.is_empty()
+                && matches!(
+                    value.state,
+                    PartitionState::Unknown | PartitionState::LogTruncation
+                );
+            (begins || value.fill_stage != FillStage::None)
+                && sight(topic.destination_topic_id, Some(topic_id), 0) == TopicIdentity::Same
+        })
     }
 
     /// A number that changes with the content.

@@ -17,9 +17,13 @@ use super::admin::{
 use super::cluster::{Cluster, Lane};
 use super::connection::Connection;
 use super::replica::Replica;
+use super::times::latest_time;
 use crate::domain::error_chain::chain;
 use crate::domain::fill::FillStage;
-use crate::domain::topics::cleaning::{KEYS, POLICY, cleaner_fault, is_in_force, stage_configs};
+use crate::domain::partition::ROLL_MS;
+use crate::domain::topics::cleaning::{
+    KEYS, POLICY, cleaner_fault, compaction_lag_ms, is_in_force, stage_configs,
+};
 use crate::domain::topics::desired::Wanted;
 use crate::domain::types::{BatchHeader, BrokerId, TopicId, TopicPartition};
 use crate::wire::batch::RawBatch;
@@ -145,22 +149,49 @@ async fn fault(
     }
 }
 
-/// True if each of these brokers has the configs of the stage in force.
+/// `min.compaction.lag.ms` of a topic.
+pub(crate) async fn compaction_lag(
+    cluster: &Cluster,
+    topic: &Arc<str>,
+    timeout: Duration,
+) -> Result<i64, String> {
+    let connection = cluster.any(Lane::Control).await.map_err(message)?;
+    Ok(compaction_lag_ms(&effective(
+        &describe(&connection, topic, timeout).await?,
+    )))
+}
+
+/// The latest time that a segment with fillers may have. The cleaner reads neither a segment that is younger than `lag_ms`, nor the
+/// active segment. So a record of the source must be late enough to roll it, and so must the control record of a stop.
+pub(crate) async fn horizon(
+    source: &Cluster,
+    partition: &TopicPartition,
+    now_ms: i64,
+    lag_ms: i64,
+    timeout: Duration,
+) -> Result<i64, String> {
+    let latest = latest_time(source, partition, now_ms.saturating_sub(lag_ms), timeout).await?;
+    Ok(latest.saturating_sub(ROLL_MS))
+}
+
+/// `min.compaction.lag.ms` of the topic, if each of these brokers has the configs of the stage in force.
 pub(crate) async fn shows(
     destination: &Cluster,
     topic: &Arc<str>,
     brokers: &[BrokerId],
     stage: FillStage,
     timeout: Duration,
-) -> Result<bool, String> {
+) -> Result<Option<i64>, String> {
+    let mut lag_ms = None;
     for broker in brokers {
         let connection = connect(destination, *broker).await?;
-        let configs = describe(&connection, topic, timeout).await?;
-        if !is_in_force(stage, &effective(&configs)) {
-            return Ok(false);
+        let in_force = effective(&describe(&connection, topic, timeout).await?);
+        if !is_in_force(stage, &in_force) {
+            return Ok(None);
         }
+        lag_ms = lag_ms.max(Some(compaction_lag_ms(&in_force)));
     }
-    Ok(true)
+    Ok(lag_ms)
 }
 
 async fn connect(destination: &Cluster, broker: BrokerId) -> Result<Connection, String> {

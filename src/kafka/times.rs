@@ -65,3 +65,21 @@ pub(crate) async fn look_up(
         timestamp: found.timestamp,
     }))
 }
+
+/// The latest time of a log, but at most `limit`; -1 if no record has a time. Bisects, because brokers before Kafka 3.0 do not tell it.
+pub(super) async fn latest_time(
+    cluster: &Cluster,
+    partition: &TopicPartition,
+    limit: i64,
+    timeout: Duration,
+) -> Result<i64, String> {
+    let (mut found, mut possible, mut tried) = (-1, limit, limit);
+    while found < possible {
+        match look_up(cluster, partition, tried, timeout).await? {
+            Some(record) => found = record.timestamp.clamp(tried, possible),
+            None => possible = tried.saturating_sub(1),
+        }
+        tried = found.saturating_add(1).midpoint(possible);
+    }
+    Ok(found)
+}

@@ -12,7 +12,7 @@ use tokio_util::sync::CancellationToken;
 use super::ownership::{Members, Ownership};
 use super::share_groups::SharedTopics;
 use crate::config;
-use crate::coordinator::Handle;
+use crate::coordinator::{Handle, Upstream};
 use crate::domain::status::MirrorStatus;
 use crate::domain::topics::desired::TopicSet;
 use crate::kafka::cluster::{Cluster, Side};
@@ -76,6 +76,8 @@ pub(crate) struct Context {
     pub(crate) topics: Arc<TopicSet>,
     pub(crate) ownership: Ownership,
     pub(crate) members: Members,
+    /// The state topic of the source.
+    pub(crate) upstream: Upstream,
     pub(crate) shared_topics: SharedTopics,
     /// How long the destination remembers producers. No partition starts before it is known.
     pub(crate) producer_expiration: Option<Duration>,
@@ -85,12 +87,13 @@ pub(crate) struct Context {
 }
 
 impl Context {
-    pub(crate) fn new(parts: MirrorParts) -> Self {
+    pub(crate) fn new(parts: MirrorParts, upstream: Upstream) -> Self {
         Self {
             name: parts.config.name.as_str().into(),
             topics: Arc::default(),
             ownership: Ownership::new(parts.group.clone()),
             members: Members::default(),
+            upstream,
             shared_topics: SharedTopics::default(),
             producer_expiration: None,
             started_at: Instant::now(),

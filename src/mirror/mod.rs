@@ -69,6 +69,7 @@ use self::state_writer::StateWriter;
 use self::status::{Limits, OpenTransactions, REPORT_EVERY, Reporter};
 use self::stop::Stops;
 use self::turns::Turns;
+use crate::coordinator::Upstream;
 use crate::domain::append::{AppendMachine, Effect, PRODUCER_EXPIRATION};
 use crate::domain::partition::{Event, State};
 use crate::kafka::cluster::Side;
@@ -82,7 +83,12 @@ pub(crate) const TURN_GRACE: Duration = Duration::from_secs(10);
 
 /// Runs the data path of one mirror until it is stopped. Then it awaits the responses in flight.
 pub async fn run(parts: MirrorParts) {
-    Mirror::new(parts).run().await;
+    run_with(parts, Upstream::default()).await;
+}
+
+/// Like [`run`], and waits for the fills of mirrors into the source.
+pub(crate) async fn run_with(parts: MirrorParts, upstream: Upstream) {
+    Mirror::new(parts, upstream).run().await;
 }
 
 struct Mirror {
@@ -111,8 +117,8 @@ struct Mirror {
 }
 
 impl Mirror {
-    fn new(parts: MirrorParts) -> Self {
-        let (cx, mut effects) = (Context::new(parts), Effects::default());
+    fn new(parts: MirrorParts, upstream: Upstream) -> Self {
+        let (cx, mut effects) = (Context::new(parts, upstream), Effects::default());
         for timer in [
             Timer::Tick,
             Timer::Report,

@@ -11,7 +11,7 @@ use super::share_groups::Search;
 use crate::coordinator::{Unavailable, WriteResponse};
 use crate::domain::append::{self, EndRead, FillResponse, ProducerEntry};
 use crate::domain::fill::FillStage;
-use crate::domain::partition::{SourceEnds, Undecided};
+use crate::domain::partition::{Checked, SourceEnds, Undecided};
 use crate::domain::shard::PartitionWrite;
 use crate::domain::state_topic::values::PartitionValue;
 use crate::domain::status::OpenTransaction;
@@ -158,10 +158,9 @@ impl Served {
 
 /// A response for bulk fills. An error is the message of a request that failed.
 pub(crate) enum BulkResponse {
-    /// The obstacle of each partition.
-    Checked(Vec<(Tag, Result<Option<String>, String>)>),
-    /// Whether the brokers of these partitions show the configs of the stage.
-    Observed(FillStage, Vec<Tag>, Result<bool, String>),
+    Checked(Vec<(Tag, Result<Checked, String>)>),
+    /// `min.compaction.lag.ms`, if the brokers of these partitions show the configs of the stage.
+    Observed(FillStage, Vec<Tag>, Result<Option<i64>, String>),
     /// The replica at this broker has no filler below this offset.
     Scanned(Tag, BrokerId, Result<i64, String>),
 }

@@ -108,7 +108,9 @@ impl Job {
         if !states.coordinates(mirror) || !states.model().is_loaded() {
             return None;
         }
-        let found = states.model().filled_topics(mirror);
+        let found = states
+            .model()
+            .filled_topics(mirror, (&self.context.source, &self.context.destination));
         self.rolls.retain(|topic, _| found.contains_key(topic));
         self.logged.retain(|topic| found.contains_key(topic));
         let (now, mut topics) = (self.begun.elapsed(), BTreeMap::new());

@@ -1,14 +1,19 @@
 //! Batches in which records without a key take the offsets of holes. The cleaner of a compacted topic removes every record without a key.
 //! Must not be written unless the state topic says that the log may hold such fillers.
 
+use std::io::Write;
 use std::ops::Range;
 
 use bytes::Bytes;
+use flate2::Compression;
+use flate2::write::GzEncoder;
 
 use super::batch::{HEADER_BYTES, RawBatch, write_header};
+use super::empties::is_empty;
 use super::encode::{codec_bits, put_varint};
 use super::join::{put_records, varint_bytes};
-use super::records::{Record, decompress};
+use super::records::{Record, Records, decompress};
+use crate::domain::append::is_of_truemirror;
 use crate::domain::types::{BatchHeader, Codec, LeaderEpoch, ProducerEpoch, ProducerId};
 
 /// The maximum number of offsets in one batch.
@@ -18,13 +23,14 @@ const OFFSETS: usize = 200_000;
 const RECORD_BYTES: usize = 512 * 1024;
 
 /// The memory of [`fill`]: fillers and records, before and after compression.
-pub(crate) const WORK_BYTES: usize = 11 * OFFSETS + 2 * RECORD_BYTES;
+pub(crate) const WORK_BYTES: usize = 12 * OFFSETS + 2 * RECORD_BYTES;
 
 /// The time of fillers and empty records. A broker looks up a time only in the first segment that has a later time, also below the start
 /// of the log. And it rolls a segment only for a batch that is later than its first batch.
 pub(crate) const FILLER_TIME: i64 = 0;
 
-const ZSTD_LEVEL: i32 = 1;
+/// The cleaner keeps the codec for the records that stay, and gzip is the only codec that every client has.
+const GZIP_LEVEL: Compression = Compression::new(2);
 
 /// A filler in front of its offset: no attributes, and the base timestamp of the batch.
 const FILLER_HEAD: [u8; 2] = [0, 0];
@@ -35,6 +41,19 @@ const FILLER_TAIL: [u8; 3] = [1, 1, 0];
 /// True for a filler. A compacted topic refuses such a record from a producer.
 pub(crate) fn is_filler(record: &Record) -> bool {
     record.key.is_none() && record.value.is_none() && record.headers.is_empty()
+}
+
+/// True if another mirror has written this batch with a filler or an empty record from `offset` on. The header rules out nearly all batches.
+pub(crate) fn has_fillers(batch: &RawBatch, offset: i64) -> bool {
+    let is_one = |record: Record| {
+        record.offset >= offset
+            && record.timestamp == FILLER_TIME
+            && (is_filler(&record) || is_empty(&record))
+    };
+    batch.header.base_timestamp == FILLER_TIME
+        && is_of_truemirror(batch.header.producer_id)
+        && Records::new(batch, 2 * WORK_BYTES)
+            .is_ok_and(|records| records.map_while(Result::ok).any(is_one))
 }
 
 /// The next offsets of the source's log.
@@ -50,8 +69,7 @@ pub(crate) enum Part {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct FillOptions {
     pub(crate) first_offset: i64,
-    /// The batch ends here at the latest. A hole is cut, and a batch of the source is left out.
-    pub(crate) end_offset: i64,
+
     pub(crate) batch_bytes: usize,
 }
 
@@ -68,28 +86,30 @@ pub(crate) struct Filled {
 /// filler fits.
 ///
 /// kafka-go stops for ever at the end of a segment whose last batch is compressed and has lost its last offsets, or is empty. So a
-/// compressed batch never has fillers behind its records, and the last hole goes uncompressed with the records in front of it.
-pub(crate) fn fill(parts: &[Part], mut options: FillOptions) -> Option<Filled> {
-    let fits = |filled: &Filled, options: FillOptions| {
-        filled.batch.header.size_bytes <= options.batch_bytes
-    };
-    match last_hole(parts, options.end_offset) {
-        Some(last) if last.start > options.first_offset => options.end_offset = last.start,
-        Some(last) if last.end.abs_diff(last.start) <= u64::try_from(OFFSETS).ok()? => {
-            let filled = encode(parts, options, last.end, Codec::None);
-            if let Some(filled) = filled.filter(|filled| fits(filled, options)) {
-                return Some(filled);
-            }
-        }
-        Some(_) | None => {}
-    }
-    // A compressed filler takes less than two bytes.
+/// compressed batch never has fillers behind its records, and a hole at the end of `parts` goes uncompressed with the records in front
+/// of it, or not at all.
+pub(crate) fn fill(parts: &[Part], options: FillOptions) -> Option<Filled> {
+    let fits = |filled: &Filled| filled.batch.header.size_bytes <= options.batch_bytes;
+    // A compressed filler takes less than three bytes.
     let mut offsets = i64::try_from(OFFSETS.min(options.batch_bytes / 3)).ok()?;
+    let parts = match parts {
+        [Part::Batch(_), Part::Hole { end_offset, .. }] => {
+            let is_short = end_offset.saturating_sub(options.first_offset) <= offsets;
+            return is_short
+                .then(|| encode(parts, options, *end_offset, Codec::None))?
+                .filter(fits);
+        }
+        [front @ .., Part::Batch(_), Part::Hole { .. }] => front,
+        all => all,
+    };
     while offsets > 0 {
-        let end_offset = options.first_offset.saturating_add(offsets);
-        let end_offset = end_offset.min(options.end_offset);
-        let filled = encode(parts, options, end_offset, Codec::Zstd)?;
-        if fits(&filled, options) {
+        let filled = encode(
+            parts,
+            options,
+            options.first_offset.saturating_add(offsets),
+            Codec::Gzip,
+        )?;
+        if fits(&filled) {
             return Some(filled);
         }
         offsets = i64::from(filled.batch.header.record_count / 2);
@@ -97,25 +117,7 @@ pub(crate) fn fill(parts: &[Part], mut options: FillOptions) -> Option<Filled> {
     None
 }
 
-/// If the fill up to `end_offset` ends with a hole: the offsets of this hole and of the batch in front of it.
-fn last_hole(parts: &[Part], end_offset: i64) -> Option<Range<i64>> {
-    let (parts, end) = match parts {
-        [front @ .., Part::Batch(last)] if last.header.end_offset() > end_offset => {
-            (front, last.header.base_offset.min(end_offset))
-        }
-        _ => (parts, end_offset),
-    };
-    match parts {
-        [.., Part::Batch(batch), Part::Hole { end_offset, .. }]
-            if batch.header.end_offset() < end && *end_offset >= end =>
-        {
-            Some(batch.header.base_offset..end)
-        }
-        _ => None,
-    }
-}
-
-/// `codec` is zstd or none.
+/// `codec` is gzip or none.
 fn encode(parts: &[Part], options: FillOptions, end_offset: i64, codec: Codec) -> Option<Filled> {
     let mut header = BatchHeader {
         base_offset: options.first_offset,
@@ -187,7 +189,11 @@ fn encode(parts: &[Part], options: FillOptions, end_offset: i64, codec: Codec) -
     }
     let payload = match codec {
         Codec::None => plain,
-        _ => zstd::bulk::compress(&plain, ZSTD_LEVEL).ok()?,
+        _ => {
+            let mut encoder = GzEncoder::new(Vec::new(), GZIP_LEVEL);
+            encoder.write_all(&plain).ok()?;
+            encoder.finish().ok()?
+        }
     };
     header.last_offset_delta = header.record_count.checked_sub(1)?;
     header.size_bytes = payload.len().saturating_add(HEADER_BYTES);
@@ -230,11 +236,11 @@ mod tests {
     use super::*;
     use crate::wire::batch::Batches;
     use crate::wire::encode::{BatchOptions, encode_raw_batch};
-    use crate::wire::records::{Header, Records};
+    use crate::wire::records::Header;
 
     const OPTIONS: FillOptions = FillOptions {
         first_offset: 100,
-        end_offset: i64::MAX,
+
         batch_bytes: 1 << 20,
     };
 
@@ -287,7 +293,6 @@ mod tests {
             Part::Batch(one.clone()),
             hole(9_000),
             Part::Batch(other.clone()),
-            hole(9_010),
         ];
         let filled = fill(&parts, OPTIONS).unwrap();
         let records = read(&filled);
@@ -303,35 +308,30 @@ mod tests {
 
     #[test]
     fn only_an_uncompressed_batch_has_fillers_behind_its_records() {
-        let [first, second, kept] =
-            [200..201, 300..301, 400..403].map(|offsets| batch(offsets, Codec::Lz4));
+        let [first, second] = [200..201, 300..301].map(|offsets| batch(offsets, Codec::Lz4));
         let parts = [
             hole(200),
             Part::Batch(first.clone()),
             hole(300),
             Part::Batch(second.clone()),
             hole(400),
-            Part::Batch(kept.clone()),
         ];
-        // The fill ends at the batch that is kept back, or inside of it.
-        for (parts, end_offset) in [(&parts[..5], 400), (&parts[..], 402)] {
-            for (skipped, first_offset, wanted) in [
-                (0, 100, (201, Codec::Zstd, 1)),
-                (2, 201, (300, Codec::Zstd, 0)),
-                (3, 300, (400, Codec::None, 1)),
-            ] {
-                let options = FillOptions {
-                    first_offset,
-                    end_offset,
-                    ..OPTIONS
-                };
-                let filled = fill(&parts[skipped..], options).unwrap();
-                let header = filled.batch.header;
-                let found = (header.end_offset(), header.codec().unwrap(), filled.batches);
-                assert_eq!(found, wanted, "from {first_offset} to {end_offset}");
-                let offsets = read(&filled).into_iter().map(|one| one.offset);
-                assert!(offsets.eq(first_offset..wanted.0));
-            }
+
+        for (skipped, first_offset, wanted) in [
+            (0, 100, (201, Codec::Gzip, 1)),
+            (2, 201, (300, Codec::Gzip, 0)),
+            (3, 300, (400, Codec::None, 1)),
+        ] {
+            let options = FillOptions {
+                first_offset,
+                ..OPTIONS
+            };
+            let filled = fill(&parts[skipped..], options).unwrap();
+            let header = filled.batch.header;
+            let found = (header.end_offset(), header.codec().unwrap(), filled.batches);
+            assert_eq!(found, wanted, "from {first_offset}");
+            let offsets = read(&filled).into_iter().map(|one| one.offset);
+            assert!(offsets.eq(first_offset..wanted.0));
         }
     }
 
@@ -339,14 +339,6 @@ mod tests {
     fn a_batch_ends_at_its_limits() {
         let one = batch(200..210, Codec::Lz4);
         let parts = [hole(200), Part::Batch(one.clone()), hole(i64::MAX)];
-        for (end_offset, expected) in [(150, 150), (209, 200), (210, 210), (5_000, 200)] {
-            let options = FillOptions {
-                end_offset,
-                ..OPTIONS
-            };
-            let filled = fill(&parts, options).unwrap();
-            assert_eq!(filled.batch.header.end_offset(), expected, "{end_offset}");
-        }
         let long = fill(&[hole(i64::MAX)], OPTIONS).unwrap();
         assert_eq!(long.batch.header.end_offset(), 200_100);
         for batch_bytes in [100, 1_000, 50_000] {
@@ -364,10 +356,13 @@ mod tests {
     fn a_single_batch_without_a_hole_is_not_encoded_again() {
         let one = batch(100..110, Codec::None);
         assert!(fill(&[Part::Batch(one.clone())], OPTIONS).is_none());
-        let options = FillOptions {
-            end_offset: 110,
-            ..OPTIONS
-        };
-        assert!(fill(&[Part::Batch(one.clone()), hole(200)], options).is_none());
+    }
+
+    #[test]
+    fn a_last_hole_that_does_not_fit_beside_its_records_gets_no_fillers() {
+        for (end_offset, is_filled) in [(100_000, true), (150_000, false), (i64::MAX, false)] {
+            let parts = [Part::Batch(batch(100..110, Codec::None)), hole(end_offset)];
+            assert_eq!(fill(&parts, OPTIONS).is_some(), is_filled, "{end_offset}");
+        }
     }
 }

@@ -15,6 +15,7 @@ use crate::domain::fill::{
     Kind, LED_PARTITION_TIME, Means, Method, THRESHOLD, TURN_TIME, Way, choose, cost, rough_time,
 };
 use crate::domain::memory::{served_partitions, turn_bytes};
+use crate::domain::partition::BEHIND_HORIZON;
 use crate::domain::topics::cleaning::excluded_key;
 use crate::domain::types::BrokerId;
 use crate::kafka::cleaner::broker_obstacle;
@@ -155,9 +156,11 @@ struct Setup {
 }
 
 impl Setup {
-    /// Takes for granted that the controllers admit truemirror, and that no group reads the copy of a gap.
+    /// Takes for granted that the controllers admit truemirror, and that no group reads the copy of a gap. A bulk fill counts if it
+    /// takes most offsets.
     fn way(&self, topic: &TopicStretches, part: &Part, method: Method) -> Way {
-        let is_cleaned = part.is_cleanable && self.cleaner_obstacle.is_none();
+        let is_cleaned =
+            part.is_cleanable && self.cleaner_obstacle.is_none() && topic.behind_horizon <= 50;
         let means = Means {
             method,
             threshold: self.fill.threshold,
@@ -245,6 +248,8 @@ impl Setup {
         }
         if self.fill.method == Method::Append && needs_cleaner(alone) {
             facts.extend(self.cleaner_obstacle.clone());
+            let percent = topic.behind_horizon;
+            facts.extend((percent > 0).then(|| format!("holes in the last {percent} % of the offsets get control records, because {BEHIND_HORIZON}")));
         }
         for (method, time) in &faster {
             let (name, time) = (method.name(), rough_time(*time));
@@ -380,6 +385,7 @@ mod tests {
         });
         TopicStretches {
             topic: "t".into(),
+            behind_horizon: 0,
             partitions: number(missing.len()),
             replicas: 1,
             parts: parts.collect(),

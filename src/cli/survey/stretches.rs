@@ -6,6 +6,8 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::{StreamExt, stream};
+
 use super::samples::{self, Uncopied};
 use super::topics::configs;
 use super::{Connected, Pair, SurveyError};
@@ -14,11 +16,16 @@ use crate::domain::state_topic::state::PartitionState;
 use crate::domain::state_topic::values::MirrorPartition;
 use crate::domain::topics::desired::tombstones_kept;
 use crate::domain::types::TopicPartition;
+use crate::host::wall_clock_ms;
 use crate::kafka::admin::{describe_broker_configs, effective};
+use crate::kafka::cleaner::{compaction_lag, horizon};
+use crate::kafka::times::look_up;
 use crate::verify::{Ends, VerifyOptions, read_ends};
 
 /// A topic with fewer offsets to copy is not sampled, because even holes alone would take about a second.
 const SAMPLED_FROM: i64 = 2_000;
+
+const HORIZONS_AT_ONCE: usize = 16;
 
 /// A stretch of one partition.
 #[derive(Clone, Copy, Debug)]
@@ -39,6 +46,8 @@ pub(super) struct TopicStretches {
     /// The replication factor at the destination.
     pub(super) replicas: u32,
     pub(super) parts: Vec<Part>,
+    /// The percentage of the offsets in front of which a bulk fill would end, by the longest partition.
+    pub(super) behind_horizon: i64,
 }
 
 /// The stretches of a mirror.
@@ -102,6 +111,24 @@ pub(super) async fn read(
     let uncopied = to_be_sampled(pair.source, ranges).await;
     let samples = samples::read(pair.source, &uncopied).await;
     let mut unsampled = Vec::new();
+    let mut searches = Vec::new();
+    for one in uncopied.iter().filter(|one| {
+        one.is_compacted
+            && samples
+                .get(&one.topic)
+                .is_some_and(|sample| sample.missing > 0)
+    }) {
+        searches.push(async {
+            (
+                Arc::clone(&one.topic),
+                behind_horizon(pair.source, one).await.unwrap_or(0),
+            )
+        });
+    }
+    let behind: BTreeMap<Arc<str>, i64> = stream::iter(searches)
+        .buffered(HORIZONS_AT_ONCE)
+        .collect()
+        .await;
     for one in uncopied {
         let Some(sample) = samples.get(&one.topic) else {
             unsampled.push(one.topic);
@@ -129,6 +156,7 @@ pub(super) async fn read(
         let copy = pair.destination.metadata.topics.get(&topic);
         let first = copy.and_then(|copy| copy.partitions.values().next());
         TopicStretches {
+            behind_horizon: behind.get(&topic).copied().unwrap_or(0),
             topic,
             partitions: source.map_or(1, |source| number(source.partitions.len())),
             replicas: first.map_or(default_replicas, |first| number(first.replicas.len())),
@@ -140,6 +168,24 @@ pub(super) async fn read(
         unreadable: unreadable(pair, &sources, &copies),
         unsampled,
     }
+}
+
+/// See [`TopicStretches::behind_horizon`]. `None` if the source does not respond.
+async fn behind_horizon(source: &Connected, topic: &Uncopied) -> Option<i64> {
+    let ((index, range), cluster, timeout) =
+        (topic.ranges.first()?, &source.cluster, source.timeout);
+    let name = TopicPartition::of(&topic.topic, *index);
+    let lag_ms = compaction_lag(cluster, &name.topic, timeout).await.ok()?;
+    let horizon = horizon(cluster, &name, wall_clock_ms(), lag_ms, timeout)
+        .await
+        .ok()?;
+    let first = look_up(cluster, &name, horizon.saturating_add(1), timeout)
+        .await
+        .ok()?;
+    let behind = first.map_or(range.start, |first| {
+        first.offset.clamp(range.start, range.end)
+    })..range.end;
+    width(&behind).saturating_mul(100).checked_div(width(range))
 }
 
 fn partitions(connected: &Connected, topics: &[Arc<str>]) -> Vec<TopicPartition> {

@@ -1,9 +1,12 @@
 //! The bulk fill of a compacted partition in its owner: the next task, from the recorded [`FillStage`] and the facts. Must not do the tasks.
 //!
 //! ```text
-//! None ──first response──► Filling ──goal──► Closing ──one append──► Cleaning ──no replica has a filler──► None
+//! None ──first response──► Filling ─horizon─► Closing ──an append──► Cleaning ──no replica has a filler──► None
 //!   └──► MIRRORING            a stop: Closing, and its control record is the append                 with MIRRORING
 //! ```
+//!
+//! Only batches up to a time, the *horizon*, go into segments with fillers. The source has a later batch, which rolls the last of these
+//! segments, and `min.compaction.lag.ms` keeps none of them from the cleaner.
 //!
 //! The recorded stage is the truth. Everything here is forgotten with the append machine, and found again.
 
@@ -28,16 +31,45 @@ const CHECK_LIMIT: Duration = Duration::from_secs(60);
 /// After this many refused batches, control records fill the remaining holes.
 const REFUSALS: u32 = 3;
 
+/// The closing append and a stop wait this long for a replica that is not in sync.
+const REPLICA_LIMIT: Duration = Duration::from_secs(30);
+
+/// Under `segment.ms=1` a broker rolls a segment for a batch that is this much later than its first batch.
+pub(crate) const ROLL_MS: i64 = 2;
+
+/// Why the holes behind the horizon get control records.
+pub(crate) const BEHIND_HORIZON: &str = "a bulk fill ends at the first record that has the latest timestamp of the log, lies in the \
+    future, or is younger than min.compaction.lag.ms";
+
+/// The result of [`BulkTask::Check`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Checked {
+    Horizon(i64),
+    Obstacle(String),
+}
+
+/// The batches that may go into a segment with fillers.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Bounds {
+    pub(crate) horizon: i64,
+    /// The last offset of the source stays for the closing append.
+    pub(crate) source_end: i64,
+}
+
+impl Bounds {
+    pub(crate) fn admit(self, end_offset: i64, max_timestamp: i64) -> bool {
+        max_timestamp <= self.horizon && end_offset < self.source_end
+    }
+}
+
 /// The entries of the queue that may be appended now.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Gate {
     /// All entries, with control records for holes.
     Open,
     Shut,
-    /// The offsets below `end_offset`, with fillers for holes.
-    Bulk {
-        end_offset: i64,
-    },
+    /// These batches, with fillers for the holes in front of them.
+    Bulk(Bounds),
     /// Only the batch or the control record at `offset`. It rolls the segment.
     Closing {
         offset: i64,
@@ -57,6 +89,8 @@ pub(crate) enum Work {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct BulkInputs<'a, T> {
     pub(crate) now: T,
+    /// The wall clock.
+    pub(crate) now_ms: i64,
     pub(crate) work: Work,
     pub(crate) stage: FillStage,
     /// This process has the lease, and no write of the partition's state is waiting or in flight.
@@ -81,7 +115,10 @@ pub(crate) struct BulkInputs<'a, T> {
     pub(crate) has_entries: bool,
     /// The first batch of the queue, also behind a hole.
     pub(crate) next_batch: Option<Span>,
+    /// The source has no batch to copy behind the queue.
+    pub(crate) is_exhausted: bool,
     pub(crate) replicas: &'a [BrokerId],
+    pub(crate) isr: &'a [BrokerId],
 }
 
 /// The next task of a bulk fill.
@@ -89,15 +126,14 @@ pub(crate) struct BulkInputs<'a, T> {
 pub(crate) enum BulkTask {
     /// A response or the next tick is awaited.
     Wait,
-    /// Look for an obstacle. The fill would end at `end_offset`, and its first batch has this `timestamp`.
-    Check {
-        end_offset: i64,
-        timestamp: i64,
-    },
+    /// Find the horizon, or an obstacle.
+    Check,
     /// Find out whether the brokers show the configs of this stage.
     Observe(FillStage),
     /// Find the first filler of these replicas.
     Scan(Vec<(BrokerId, Range<i64>)>),
+    /// Let the stop write a further control record.
+    FenceAgain,
     Write(FillStage),
     /// Write MIRRORING, without a stage.
     Mirror,
@@ -109,8 +145,7 @@ struct Goal<T> {
     first_offset: i64,
     /// The source's last stable offset at the first response.
     end_offset: i64,
-    /// The time of the source's first batch.
-    timestamp: Option<i64>,
+    horizon: Option<i64>,
     since: T,
 }
 
@@ -146,9 +181,14 @@ struct Run<T> {
     request: Request<T>,
     /// Why the last request failed.
     error: Option<String>,
-    /// The check has found no obstacle, or the brokers show the configs of the stage.
+    /// The brokers show the configs of the stage.
     is_confirmed: bool,
-    /// The offset of the append that rolls the segment.
+    has_compaction_lag: bool,
+    /// A replica that is not in sync, and since when the partition has such a replica.
+    absent: Option<(BrokerId, T)>,
+    /// A batch of this time or a later time surely rolls the segment.
+    rolling_time: Option<i64>,
+    /// The offset of the append that rolls the segment, or that follows the first control record of a stop.
     closing_offset: Option<i64>,
     scans: Option<Scans<T>>,
 }
@@ -188,11 +228,25 @@ impl<T: TimePoint + Sub<Output = Duration>> Bulk<T> {
         self.run.as_ref().map_or(Gate::Open, |run| run.gate)
     }
 
-    /// True if the control record of a stop rolls the segment now.
+    /// True if a stop may write its next control record now.
     pub(crate) fn may_fence(&self) -> bool {
         self.run.as_ref().is_some_and(|run| {
-            (run.work, run.stage) == (Work::Stops, FillStage::Closing) && run.is_confirmed
+            run.work == Work::Stops
+                && run.is_confirmed
+                && (run.stage == FillStage::Closing || run.lacks_last_record())
         })
+    }
+
+    /// True if a stop leaves the segments with fillers without a control record at their end.
+    pub(crate) fn may_end_empty(&self) -> bool {
+        self.run.as_ref().is_some_and(|run| {
+            (run.work, run.stage) == (Work::Stops, FillStage::Filling) && run.has_compaction_lag
+        })
+    }
+
+    /// A broker whose replica is not in sync.
+    pub(crate) fn absent_broker(&self) -> Option<BrokerId> {
+        self.run.as_ref()?.absent.map(|(broker, _)| broker)
     }
 
     pub(crate) fn is_stuck(&self) -> bool {
@@ -221,6 +275,10 @@ impl<T: TimePoint + Sub<Output = Duration>> Bulk<T> {
             (_, Some(copied)) => run.copy(copied, inputs),
             (_, None) => BulkTask::Wait,
         };
+        if run.work == Work::Copies && run.is_at_horizon(inputs) {
+            self.obstacle
+                .get_or_insert_with(|| BEHIND_HORIZON.to_owned());
+        }
         match task {
             BulkTask::Write(_) | BulkTask::Mirror if !inputs.may_write => BulkTask::Wait,
             task => task,
@@ -228,28 +286,42 @@ impl<T: TimePoint + Sub<Output = Duration>> Bulk<T> {
     }
 
     /// Takes the response to [`BulkTask::Check`]. True if it is an obstacle.
-    pub(crate) fn checked(&mut self, obstacle: Result<Option<String>, String>, now: T) -> bool {
-        let Some(run) = self.run.as_mut().filter(|run| run.stage == FillStage::None) else {
+    pub(crate) fn checked(&mut self, found: Result<Checked, String>, now: T) -> bool {
+        let Some(run) = self.run.as_mut() else {
             return false;
         };
-        let is_late = run.goal.is_some_and(|goal| goal.since + CHECK_LIMIT <= now);
-        self.obstacle = match obstacle {
-            Ok(obstacle) => obstacle,
+        let Some(goal) = run.goal.as_mut() else {
+            return false;
+        };
+        let is_late = run.stage == FillStage::None && goal.since + CHECK_LIMIT <= now;
+        self.obstacle = match found {
+            Ok(Checked::Horizon(horizon)) => {
+                (goal.horizon, run.rolling_time) =
+                    (Some(horizon), Some(horizon.saturating_add(ROLL_MS)));
+                None
+            }
+            Ok(Checked::Obstacle(obstacle)) => Some(obstacle),
             Err(error) if is_late => Some(format!("truemirror cannot check the cleaner: {error}")),
             Err(error) => {
                 run.responded(Err(error), now + CHECK_PAUSE);
                 return false;
             }
         };
-        run.responded(Ok(self.obstacle.is_none()), now);
+        run.responded(Ok(false), now);
         run.is_declined = self.obstacle.is_some();
         run.is_declined
     }
 
-    /// Takes the response to [`BulkTask::Observe`].
-    pub(crate) fn observed(&mut self, stage: FillStage, shows: Result<bool, String>, now: T) {
+    /// Takes the response to [`BulkTask::Observe`]: `min.compaction.lag.ms`, if the brokers show the configs of the stage.
+    pub(crate) fn observed(
+        &mut self,
+        stage: FillStage,
+        lag_ms: Result<Option<i64>, String>,
+        now: T,
+    ) {
         if let Some(run) = self.run.as_mut().filter(|run| run.stage == stage) {
-            run.responded(shows, now + OBSERVE_PAUSE);
+            run.has_compaction_lag |= matches!(lag_ms, Ok(Some(1..)));
+            run.responded(lag_ms.map(|lag| lag.is_some()), now + OBSERVE_PAUSE);
         }
     }
 
@@ -290,9 +362,13 @@ impl<T: TimePoint + Sub<Output = Duration>> Bulk<T> {
         let run = self.run.as_ref().filter(|_| self.is_wanted)?;
         let wait = match (run.stage, run.goal, run.work) {
             (FillStage::Cleaning, _, _) if run.scans.is_some() => {
-                return run.scans.as_ref()?.reason(now);
+                let absent = run.absent.map(|(broker, _)| format!(
+                    "waits for broker {broker}, which is not in sync and can have fillers; start it, or move its replica with \
+                     kafka-reassign-partitions.sh"
+                ));
+                return run.scans.as_ref()?.reason(now).or(absent);
             }
-            (FillStage::None | FillStage::Prefix, Some(_), _) => {
+            (_, Some(Goal { horizon: None, .. }), Work::Copies) => {
                 "checks how the destination can fill the holes"
             }
             (FillStage::Filling, Some(goal), Work::Copies) if run.is_confirmed => {
@@ -309,7 +385,7 @@ impl<T: TimePoint + Sub<Output = Duration>> Bulk<T> {
                 "waits for cleanup.policy=delete at the destination, to fill the holes"
             }
             (FillStage::Closing, _, _) if !run.is_confirmed => {
-                "has filled holes in bulk, and waits until no partition of the topic is filling, and all replicas are in sync and show segment.ms=1"
+                "has filled holes in bulk, and waits until no partition of the topic is filling, and the replicas show segment.ms=1"
             }
             _ => return None,
         };
@@ -332,6 +408,9 @@ impl<T: TimePoint + Sub<Output = Duration>> Run<T> {
             request: Request::Due,
             error: None,
             is_confirmed: false,
+            has_compaction_lag: false,
+            absent: None,
+            rolling_time: None,
             closing_offset: None,
             scans: None,
         }
@@ -343,8 +422,50 @@ impl<T: TimePoint + Sub<Output = Duration>> Run<T> {
             *self = Self {
                 is_declined: self.is_declined,
                 goal: self.goal.filter(|_| inputs.stage == FillStage::Filling),
+                absent: self.absent,
+                rolling_time: self.rolling_time,
                 ..Self::new(inputs)
             };
+        }
+        let since = self.absent.map_or(inputs.now, |(_, since)| since);
+        let absent = inputs
+            .replicas
+            .iter()
+            .find(|broker| !inputs.isr.contains(broker));
+        self.absent = absent.map(|broker| (*broker, since));
+    }
+
+    fn awaits_replica(&self, now: T) -> bool {
+        self.absent
+            .is_some_and(|(_, since)| now < since + REPLICA_LIMIT)
+    }
+
+    /// True if the next batch may not go into a segment with fillers.
+    fn is_at_horizon(&self, inputs: &BulkInputs<'_, T>) -> bool {
+        let next = self.bounds(inputs).zip(inputs.next_batch);
+        next.is_some_and(|(bounds, next)| !bounds.admit(next.end_offset, next.max_timestamp))
+    }
+
+    fn bounds(&self, inputs: &BulkInputs<'_, T>) -> Option<Bounds> {
+        Some(Bounds {
+            horizon: self.goal?.horizon?,
+            source_end: inputs.source_end?,
+        })
+    }
+
+    /// A stop can come in the middle of a hole. kafka-go misreads a segment whose last batch the cleaner has emptied, so a control record
+    /// follows the fillers. With a compaction lag, its time would keep the cleaner from the segment.
+    fn lacks_last_record(&self) -> bool {
+        self.stage == FillStage::Filling
+            && !self.has_compaction_lag
+            && self.closing_offset.is_none()
+    }
+
+    /// Every replica rolls by itself. A replica that misses the config needs a batch that is a minute later.
+    fn observe_closing(&mut self, now: T) -> BulkTask {
+        match self.awaits_replica(now) && !self.is_confirmed {
+            true => BulkTask::Wait,
+            false => self.request(BulkTask::Observe(FillStage::Closing), now),
         }
     }
 
@@ -373,14 +494,11 @@ impl<T: TimePoint + Sub<Output = Duration>> Run<T> {
         let found = end.map(|end_offset| Goal {
             first_offset: copied,
             end_offset,
-            timestamp: None,
+            horizon: None,
             since: inputs.now,
         });
         self.goal = self.goal.or(found);
-        let goal = self.goal.as_mut()?;
-        let timestamp = inputs.next_batch.map(|batch| batch.max_timestamp);
-        goal.timestamp = goal.timestamp.or(timestamp);
-        Some(*goal)
+        self.goal
     }
 
     fn copy(&mut self, copied: i64, inputs: &BulkInputs<'_, T>) -> BulkTask {
@@ -412,76 +530,83 @@ impl<T: TimePoint + Sub<Output = Duration>> Run<T> {
             self.goal = None;
             return BulkTask::Mirror;
         }
-        match goal {
+        match goal.map(|goal| goal.horizon) {
             None => BulkTask::Wait,
-            Some(_) if self.is_confirmed => BulkTask::Write(FillStage::Filling),
-            Some(goal) => {
-                let check = BulkTask::Check {
-                    end_offset: goal.end_offset,
-                    timestamp: goal.timestamp.unwrap_or(0),
-                };
-                self.request(check, inputs.now)
+            Some(None) => self.request(BulkTask::Check, inputs.now),
+            Some(Some(_)) if self.is_at_horizon(inputs) => {
+                self.is_declined = true;
+                BulkTask::Mirror
             }
+            Some(Some(_)) => BulkTask::Write(FillStage::Filling),
         }
     }
 
-    /// A broker rolls a segment for a batch that is later than the segment's first batch. So the last entry is kept back, and the
-    /// first batch ends with the first batch of the source.
     fn fill(&mut self, inputs: &BulkInputs<'_, T>) -> BulkTask {
-        let (copied, goal) = (self.copied, self.goal(self.copied, inputs));
-        let next_end = match inputs.next_batch {
-            Some(next) if next.first_offset == copied => next.end_offset,
-            Some(_) | None => copied.saturating_add(1),
-        };
-        let is_last = goal.is_some_and(|goal| next_end >= goal.end_offset);
+        let goal = self.goal(self.copied, inputs);
+        let is_last =
+            self.is_at_horizon(inputs) || inputs.next_batch.is_none() && inputs.is_exhausted;
         if self.is_declined || !inputs.is_allowed || is_last {
             return match inputs.is_drained {
                 true => BulkTask::Write(FillStage::Closing),
                 false => BulkTask::Wait,
             };
         }
+        if goal.is_some_and(|goal| goal.horizon.is_none()) {
+            return self.request(BulkTask::Check, inputs.now);
+        }
         if !self.is_confirmed {
             return self.request(BulkTask::Observe(FillStage::Filling), inputs.now);
         }
         if inputs.may_write {
             // Without a goal, the gate only lets the partition fetch.
-            let first = inputs.next_batch;
-            let first = first.filter(|_| goal.is_some_and(|goal| copied <= goal.first_offset));
-            let last_offset = goal.map_or(copied, |goal| goal.end_offset.saturating_sub(1));
-            self.gate = Gate::Bulk {
-                end_offset: first.map_or(last_offset, |first| first.end_offset.min(last_offset)),
+            let nothing = Bounds {
+                horizon: i64::MIN,
+                source_end: 0,
             };
+            self.gate = Gate::Bulk(self.bounds(inputs).unwrap_or(nothing));
         }
         BulkTask::Wait
     }
 
-    /// A follower rolls only in front of a whole response. So it must have all fillers before the closing append is sent.
+    /// Appends single entries until an entry has rolled the segment. A follower rolls only in front of a whole response, so it must have
+    /// all fillers first.
     fn close(&mut self, inputs: &BulkInputs<'_, T>) -> BulkTask {
-        let (copied, is_quiet) = (self.copied, inputs.is_drained && inputs.is_replicated);
-        let is_closed = self.closing_offset.is_some_and(|offset| offset < copied);
-        if is_closed || inputs.source_end.is_some_and(|end| end <= copied) {
-            return match is_quiet {
-                true => BulkTask::Write(FillStage::Cleaning),
-                false => BulkTask::Wait,
-            };
-        }
-        if !is_quiet {
+        let copied = self.copied;
+        if !(inputs.is_drained && inputs.is_replicated) {
             return BulkTask::Wait;
         }
+        if self.closing_offset.is_some_and(|offset| offset < copied)
+            || inputs.source_end.is_some_and(|end| end <= copied)
+        {
+            return BulkTask::Write(FillStage::Cleaning);
+        }
         if self.is_confirmed {
-            self.closing_offset = Some(copied);
+            // A hole gets a control record, which has the time of the broker.
+            let rolls = inputs
+                .next_batch
+                .filter(|next| next.first_offset == copied)
+                .is_none_or(|next| {
+                    // A new owner knows only that its first batch and the present lie behind the horizon.
+                    let later = next.max_timestamp.min(inputs.now_ms).saturating_add(1);
+                    next.max_timestamp >= *self.rolling_time.get_or_insert(later)
+                });
+            self.closing_offset = rolls.then_some(copied);
             self.gate = Gate::Closing { offset: copied };
         }
         // The config lasts only for seconds.
-        self.request(BulkTask::Observe(FillStage::Closing), inputs.now)
+        self.observe_closing(inputs.now)
     }
 
-    /// Returns `last` when no replica has a filler.
+    /// Returns `last` when no replica has a filler. Only a stop gives up a replica that is not in sync, because clients wait for it.
     fn clean(&mut self, end: i64, last: BulkTask, inputs: &BulkInputs<'_, T>) -> BulkTask {
+        let waits = match self.work {
+            Work::Stops => self.awaits_replica(inputs.now),
+            Work::Copies | Work::Other => self.absent.is_some(),
+        };
         let new = || Scans::new(inputs.start..end, inputs.now);
         let scans = self.scans.get_or_insert_with(new);
-        let due = scans.due(inputs.replicas, inputs.now);
-        match (scans.is_done(inputs.now), due.is_empty()) {
+        let due = scans.due(inputs.isr, inputs.now);
+        match (scans.is_done(inputs.now) && !waits, due.is_empty()) {
             (true, _) => last,
             (false, true) => BulkTask::Wait,
             (false, false) => BulkTask::Scan(due),
@@ -492,9 +617,14 @@ impl<T: TimePoint + Sub<Output = Duration>> Run<T> {
     fn stop(&mut self, inputs: &BulkInputs<'_, T>) -> BulkTask {
         match (self.stage, inputs.stopped_end) {
             _ if !inputs.is_same_topic => BulkTask::Write(FillStage::None),
-            (FillStage::Closing, None) => {
-                self.request(BulkTask::Observe(FillStage::Closing), inputs.now)
+            (_, None) if self.lacks_last_record() => {
+                self.request(BulkTask::Observe(FillStage::Filling), inputs.now)
             }
+            (_, Some(end)) if self.lacks_last_record() => {
+                self.closing_offset = Some(end);
+                BulkTask::FenceAgain
+            }
+            (FillStage::Closing, None) => self.observe_closing(inputs.now),
             (_, None) if inputs.is_drained => BulkTask::Write(FillStage::Closing),
             (_, None) => BulkTask::Wait,
             (FillStage::Cleaning, Some(end)) => {
@@ -507,7 +637,7 @@ impl<T: TimePoint + Sub<Output = Duration>> Run<T> {
 
 #[cfg(test)]
 mod tests {
-    use super::BulkTask::{Check, Mirror, Observe, Scan, Wait, Write};
+    use super::BulkTask::{Check, FenceAgain, Mirror, Observe, Scan, Wait, Write};
     use super::*;
     use crate::domain::fill::FillStage::{Cleaning, Closing, Filling};
 
@@ -547,13 +677,23 @@ mod tests {
             source_end: Some(1_000),
             has_entries: true,
             next_batch: batch(copied + 10, copied + 12),
+            now_ms: 9_000,
+            is_exhausted: false,
             replicas: &[BROKER],
+            isr: &[BROKER],
         }
     }
 
     fn wanted() -> Bulk<Duration> {
         let mut bulk = Bulk::new();
         bulk.set_wanted(true);
+        bulk
+    }
+
+    fn filling(horizon: i64) -> Bulk<Duration> {
+        let mut bulk = wanted();
+        assert_eq!(bulk.next(&inputs(Filling, 5)), Check);
+        bulk.checked(Ok(Checked::Horizon(horizon)), at(0));
         bulk
     }
 
@@ -564,22 +704,22 @@ mod tests {
     #[test]
     fn a_fill_goes_through_all_stages() {
         let (mut bulk, first) = (wanted(), inputs(FillStage::None, 0));
-        let check = Check {
-            end_offset: 1_000,
-            timestamp: 7_010,
-        };
-        assert_eq!(step(&mut bulk, &first), (check, Gate::Shut));
+
+        assert_eq!(step(&mut bulk, &first), (Check, Gate::Shut));
         assert_eq!(step(&mut bulk, &first), (Wait, Gate::Shut));
-        assert!(!bulk.checked(Ok(None), at(0)));
+        assert!(!bulk.checked(Ok(Checked::Horizon(7_988)), at(0)));
         assert_eq!(step(&mut bulk, &first), (Write(Filling), Gate::Shut));
 
         assert_eq!(
             step(&mut bulk, &inputs(Filling, 0)),
             (Observe(Filling), Gate::Shut)
         );
-        bulk.observed(Filling, Ok(true), at(0));
-        for (copied, end_offset) in [(0, 12), (12, 999)] {
-            let gate = Gate::Bulk { end_offset };
+        bulk.observed(Filling, Ok(Some(0)), at(0));
+        for copied in [0, 12] {
+            let gate = Gate::Bulk(Bounds {
+                horizon: 7_988,
+                source_end: 1_000,
+            });
             assert_eq!(step(&mut bulk, &inputs(Filling, copied)), (Wait, gate));
         }
         let reason = bulk.reason(at(0)).unwrap();
@@ -602,7 +742,7 @@ mod tests {
             step(&mut bulk, &inputs(Closing, 990)),
             (Observe(Closing), Gate::Shut)
         );
-        bulk.observed(Closing, Ok(true), at(0));
+        bulk.observed(Closing, Ok(Some(0)), at(0));
         let gate = Gate::Closing { offset: 990 };
         assert_eq!(step(&mut bulk, &inputs(Closing, 990)), (Wait, gate));
         assert_eq!(
@@ -653,8 +793,19 @@ mod tests {
                 with(Filling, 5, |one| one.is_allowed = false),
                 Write(Closing),
             ),
-            (inputs(Filling, 999), Write(Closing)),
-            (with(Filling, 999, |one| one.is_drained = false), Wait),
+            (inputs(Filling, 5), Check),
+            (
+                with(Filling, 999, |one| {
+                    (one.next_batch, one.is_exhausted) = (None, true)
+                }),
+                Write(Closing),
+            ),
+            (
+                with(Filling, 999, |one| {
+                    (one.is_allowed, one.is_drained) = (false, false)
+                }),
+                Wait,
+            ),
             (inputs(Closing, 1_000), Write(Cleaning)),
             (inputs(Closing, 0), Write(none)),
             (inputs(Cleaning, 0), Write(none)),
@@ -668,7 +819,11 @@ mod tests {
     fn an_obstacle_leads_to_control_records() {
         let first = inputs(FillStage::None, 0);
         for (found, second, is_obstacle) in [
-            (Ok(Some("the cleaner is off".to_owned())), 0, true),
+            (
+                Ok(Checked::Obstacle("the cleaner is off".to_owned())),
+                0,
+                true,
+            ),
             (Err("no response".to_owned()), 59, false),
             (Err("no response".to_owned()), 60, true),
         ] {
@@ -686,7 +841,7 @@ mod tests {
 
     #[test]
     fn the_third_refusal_ends_the_fill() {
-        let mut bulk = wanted();
+        let mut bulk = filling(7_988);
         let at_second = |second| BulkInputs {
             now: at(second),
             ..inputs(Filling, 5)
@@ -696,7 +851,7 @@ mod tests {
                 step(&mut bulk, &at_second(second)),
                 (Observe(Filling), Gate::Shut)
             );
-            bulk.observed(Filling, Ok(true), at(second));
+            bulk.observed(Filling, Ok(Some(0)), at(second));
             assert_eq!(bulk.refused("no key"), second == 3);
             assert!(!bulk.refused("no key"), "the batches in flight count once");
         }
@@ -713,12 +868,21 @@ mod tests {
             stopped_end,
             ..inputs(stage, 0)
         };
-        for stage in [Filling, Cleaning] {
+        for (stage, lag_ms) in [(Filling, 0), (Filling, 5), (Cleaning, 0)] {
             let mut bulk = Bulk::new();
+            if stage == Filling {
+                assert_eq!(bulk.next(&stops(stage, None, 0)), Observe(Filling));
+                bulk.observed(Filling, Ok(Some(lag_ms)), at(0));
+                assert_eq!(bulk.may_fence(), lag_ms == 0);
+            }
+            if bulk.may_fence() {
+                assert_eq!(bulk.next(&stops(stage, Some(5), 0)), FenceAgain);
+                assert!(!bulk.may_fence());
+            }
             assert_eq!(bulk.next(&stops(stage, None, 0)), Write(Closing));
             assert_eq!(bulk.next(&stops(Closing, None, 0)), Observe(Closing));
             assert!(!bulk.may_fence());
-            bulk.observed(Closing, Ok(true), at(0));
+            bulk.observed(Closing, Ok(Some(0)), at(0));
             assert!(bulk.may_fence());
             assert_eq!(bulk.next(&stops(Closing, Some(6), 0)), Write(Cleaning));
             assert_eq!(
@@ -739,5 +903,54 @@ mod tests {
             ..stops(Filling, None, 0)
         };
         assert_eq!(Bulk::new().next(&replaced), Write(FillStage::None));
+    }
+
+    #[test]
+    fn a_fill_ends_at_the_horizon_and_closes_with_a_batch_that_rolls() {
+        let mut bulk = filling(7_100);
+        let at_batch = |stage, offset| BulkInputs {
+            next_batch: batch(offset, offset + 1),
+            ..inputs(stage, offset)
+        };
+        assert_eq!(bulk.next(&at_batch(Filling, 100)), Observe(Filling));
+        assert_eq!(bulk.next(&at_batch(Filling, 101)), Write(Closing));
+        assert_eq!(bulk.obstacle(), Some(BEHIND_HORIZON));
+        bulk.next(&at_batch(Closing, 101));
+        bulk.observed(Closing, Ok(Some(0)), at(0));
+        for offset in [101, 102] {
+            assert_eq!(
+                step(&mut bulk, &at_batch(Closing, offset)),
+                (Wait, Gate::Closing { offset })
+            );
+        }
+        assert_eq!(bulk.next(&at_batch(Closing, 103)), Write(Cleaning));
+    }
+
+    #[test]
+    fn a_broker_that_stays_down_halts_neither_the_copy_nor_a_stop() {
+        for (work, last, gate) in [
+            (Work::Copies, Wait, Gate::Open),
+            (Work::Stops, Write(FillStage::None), Gate::Shut),
+        ] {
+            let down = |stage, second| BulkInputs {
+                now: at(second),
+                work,
+                replicas: &[BROKER, BrokerId(2)],
+                stopped_end: (stage == Cleaning).then_some(6),
+                ..inputs(stage, 6)
+            };
+            let mut bulk = wanted();
+            assert_eq!(bulk.next(&down(Closing, 0)), Wait);
+            assert_eq!(bulk.next(&down(Closing, 30)), Observe(Closing));
+            assert_eq!(bulk.next(&down(Cleaning, 30)), Scan(vec![(BROKER, 0..6)]));
+            bulk.scanned(BROKER, Ok(6), || false, at(30));
+            bulk.next(&down(Cleaning, 30));
+            assert_eq!(step(&mut bulk, &down(Cleaning, 31)), (last, gate));
+            assert!(
+                bulk.reason(at(31))
+                    .unwrap()
+                    .starts_with("waits for broker 2")
+            );
+        }
     }
 }

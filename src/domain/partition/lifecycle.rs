@@ -625,6 +625,19 @@ fn write_without_attempts<T>(state: PartitionState) -> Effect<T> {
     })
 }
 
+impl<T> Lifecycle<T> {
+    /// Lets a stop that has written its control record write another.
+    pub(crate) fn fence_again(&mut self) {
+        if let State::Stopping {
+            stop: stop @ Stop::Replicate { .. },
+            ..
+        } = &mut self.state
+        {
+            *stop = Stop::Drain;
+        }
+    }
+}
+
 #[cfg(test)]
 impl<T> Lifecycle<T> {
     /// For tests that begin in the middle of a partition's work.

@@ -29,7 +29,9 @@ mod undecided;
 mod waits;
 
 pub use beginning::{Beginning, Prefix};
-pub(crate) use bulk::{Bulk, BulkInputs, BulkTask, Gate, Work};
+pub(crate) use bulk::{
+    BEHIND_HORIZON, Bounds, Bulk, BulkInputs, BulkTask, Checked, Gate, ROLL_MS, Work,
+};
 pub(crate) use events::{Effect, Event, FailureReport, Now, Report, Shortfall};
 pub use failure::{Cause, Failure, Recovery};
 pub(crate) use late::{LEASE_GRACE, LateRequests, LogAtStop};

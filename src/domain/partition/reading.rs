@@ -35,6 +35,8 @@ enum Problem {
     },
     /// The source's leader has the records, but does not know their epoch.
     UnknownEpoch,
+    /// The source is a copy, and has fillers there that its mirror will remove.
+    Fillers,
     /// The batch cannot be copied.
     Batch {
         /// The kind of the failure, for metrics.
@@ -60,7 +62,10 @@ impl Reading {
             Problem::None => 0,
             Problem::Silence { responses, .. } => responses,
             // A response without a batch says nothing new about this one.
-            Problem::Damage { .. } | Problem::UnknownEpoch | Problem::Batch { .. } => {
+            Problem::Damage { .. }
+            | Problem::Fillers
+            | Problem::UnknownEpoch
+            | Problem::Batch { .. } => {
                 return false;
             }
         };
@@ -122,6 +127,14 @@ impl Reading {
     /// The batch there cannot be copied. The partition fails once everything in front of it is appended.
     pub fn block(&mut self, kind: &'static str, reason: String) {
         self.problem = Problem::Batch { kind, reason };
+    }
+
+    pub(crate) fn found_fillers(&mut self) {
+        self.problem = Problem::Fillers;
+    }
+
+    pub(crate) fn is_at_fillers(&self) -> bool {
+        self.problem == Problem::Fillers
     }
 
     /// Why the batch there cannot be copied: the kind of the failure, and the reason.

@@ -52,7 +52,7 @@ impl<T: TimePoint + Sub<Output = Duration>> Scans<T> {
         }
     }
 
-    /// Takes the brokers that have a replica now, and returns the scans that are due.
+    /// Takes the brokers whose replica is in sync now, and returns the scans that are due.
     pub(super) fn due(&mut self, brokers: &[BrokerId], now: T) -> Vec<(BrokerId, Range<i64>)> {
         self.replicas.retain(|one| brokers.contains(&one.broker));
         for &broker in brokers {

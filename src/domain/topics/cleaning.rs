@@ -19,7 +19,7 @@ const COMPACTION_LAG: &str = "min.compaction.lag.ms";
 const SEGMENT_MS: &str = "segment.ms";
 const DELETE_DELAY: &str = "file.delete.delay.ms";
 
-/// The configs that a stage sets.
+/// The configs that a stage sets or relies on. A fill of an earlier version has set `min.compaction.lag.ms` too.
 pub(crate) const KEYS: [&str; 5] = [
     POLICY,
     DIRTY_RATIO,
@@ -71,14 +71,12 @@ pub(crate) fn stage_configs(stage: FillStage) -> &'static [(&'static str, &'stat
         FillStage::Closing => &[
             (POLICY, COMPACTED),
             (DIRTY_RATIO, "0"),
-            (COMPACTION_LAG, "0"),
             (SEGMENT_MS, "1"),
             (DELETE_DELAY, "1000"),
         ],
         FillStage::Cleaning => &[
             (POLICY, COMPACTED),
             (DIRTY_RATIO, "0"),
-            (COMPACTION_LAG, "0"),
             (SEGMENT_MS, "60000"),
             (DELETE_DELAY, "1000"),
         ],
@@ -103,15 +101,16 @@ pub(crate) fn is_in_force(stage: FillStage, in_force: &Values) -> bool {
 }
 
 /// The stage whose configs a topic needs: the earliest stage of its partitions. A partition that stands still must not keep the cleaner
-/// off, so it counts as `Cleaning`.
+/// off, so it counts as `Cleaning`. Each partition comes with whether it has the leaders that it needs.
 pub(crate) fn topic_stage<'p>(
     desired: DesiredState,
-    partitions: impl IntoIterator<Item = &'p PartitionValue>,
+    partitions: impl IntoIterator<Item = (&'p PartitionValue, bool)>,
 ) -> FillStage {
     let partitions = partitions.into_iter();
     let stages = partitions
-        .filter(|value| value.fill_stage.needs_cleaner())
-        .map(|value| match (desired, value.state) {
+        .filter(|(value, _)| value.fill_stage.needs_cleaner())
+        .map(|(value, is_led)| match (desired, value.state) {
+            _ if !is_led => FillStage::Cleaning,
             // A stop goes on under any desired state.
             (_, PartitionState::Stopping) => value.fill_stage,
             (DesiredState::Paused, _) | (_, PartitionState::Failed) => FillStage::Cleaning,
@@ -274,13 +273,19 @@ mod tests {
                 ..PartitionValue::default()
             };
             let all: Vec<_> = partitions.iter().map(value).collect();
-            assert_eq!(topic_stage(desired, &all), stage, "{partitions:?}");
+            let with_leaders = |is_led| topic_stage(desired, all.iter().map(|one| (one, is_led)));
+            assert_eq!(with_leaders(true), stage, "{partitions:?}");
+            assert!(
+                !matches!(with_leaders(false), Filling | Closing),
+                "{partitions:?}"
+            );
         }
     }
 
     #[test]
     fn a_broker_may_spell_the_values_in_its_own_way() {
         let mut shown = values(stage_configs(FillStage::Closing));
+        shown.insert(COMPACTION_LAG.into(), "5000".into());
         shown.extend(values(&[(DIRTY_RATIO, "0.0"), (POLICY, "delete,compact")]));
         assert!(is_in_force(FillStage::Closing, &shown));
         assert_eq!(changes(FillStage::Closing, &shown, &recorded()), []);
@@ -306,7 +311,11 @@ mod tests {
                 format!("cleanup.policy=delete {back}")
                     .replace("segment.ms=", "segment.ms=9223372036854775807"),
             ),
-            (FillStage::Cleaning, &closing, "segment.ms=60000".to_owned()),
+            (
+                FillStage::Cleaning,
+                &closing,
+                "min.compaction.lag.ms=5000 segment.ms=60000".to_owned(),
+            ),
             (FillStage::None, &closing, back.to_owned()),
             (FillStage::None, &usual, back.to_owned()),
         ] {

@@ -53,16 +53,18 @@ fn is_worth_joining(batch: &RawBatch) -> bool {
 /// The batches at the front of the queue that may be joined now.
 fn joinable(partition: &Partition) -> impl Iterator<Item = &RawBatch> {
     let may_join = partition.state().prefix().is_none() && partition.machine().may_join();
-    let end_offset = match partition.bulk().gate() {
-        Gate::Bulk { end_offset } => end_offset,
-        Gate::Open | Gate::Shut | Gate::Closing { .. } => i64::MAX,
+    let bounds = match partition.bulk().gate() {
+        Gate::Bulk(bounds) => Some(bounds),
+        Gate::Open | Gate::Shut | Gate::Closing { .. } => None,
     };
     let codec = front(partition).map(|first| first.batch.header.codec_number());
     partition.queue().batches().take_while(move |batch| {
         may_join
             && is_worth_joining(batch)
             && Some(batch.header.codec_number()) == codec
-            && batch.header.end_offset() <= end_offset
+            && bounds.is_none_or(|bounds| {
+                bounds.admit(batch.header.end_offset(), batch.header.max_timestamp)
+            })
     })
 }
 

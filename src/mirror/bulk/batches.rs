@@ -5,14 +5,17 @@ use std::sync::Arc;
 
 use tracing::warn;
 
-use super::encoder::{Encoder, Encoding, entries};
-use crate::domain::partition::Gate;
+use super::encoder::{Encoder, Encoding};
+use crate::domain::partition::{Bounds, Gate};
 use crate::domain::types::BrokerId;
 use crate::mirror::context::Context;
 use crate::mirror::effects::Effects;
 use crate::mirror::memory::Memory;
 use crate::mirror::partition::{Entry, Partition, Queued};
 use crate::wire::fillers::FillOptions;
+
+/// The maximum number of entries in one batch. A queue without holes is searched this far for each request.
+const ENTRIES: usize = 4_096;
 
 /// The action of a lane for the front of a queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -34,22 +37,28 @@ pub(crate) fn bulk_next(
     cx: &Context,
     effects: &mut Effects,
 ) -> Front {
-    let end_offset = match partition.bulk().gate() {
+    let bounds = match partition.bulk().gate() {
         Gate::Open => return Front::Plain,
         Gate::Shut => return Front::Held,
         Gate::Closing { offset } => return close(partition, offset, cx, effects),
-        Gate::Bulk { end_offset } => end_offset,
+        Gate::Bulk(bounds) => bounds,
     };
     let (queue, machine) = (partition.queue(), partition.machine());
-    let Some(first_offset) = machine.cursor().filter(|cursor| *cursor < end_offset) else {
+    let Some(first_offset) = machine.cursor() else {
         return Front::Held;
     };
     let plain = match queue.next_span() {
-        Some(span) if span.end_offset <= end_offset => Front::Plain,
+        Some(span) if bounds.admit(span.end_offset, span.max_timestamp) => Front::Plain,
         Some(_) | None => Front::Held,
     };
     let is_encoded = matches!(queue.front(), Some(Entry::Batch(first)) if first.fillers > 0);
-    if is_encoded || !entries(partition, end_offset).any(|entry| matches!(entry, Entry::Hole(_))) {
+    let count = fillable(partition, bounds, cx.may_join(&partition.name().topic));
+    if is_encoded
+        || !queue
+            .entries()
+            .take(count)
+            .any(|entry| matches!(entry, Entry::Hole(_)))
+    {
         return plain;
     }
     let continues = queue.front().map(Entry::first_offset) == Some(first_offset);
@@ -58,10 +67,9 @@ pub(crate) fn bulk_next(
     }
     let options = FillOptions {
         first_offset,
-        end_offset,
         batch_bytes: machine.config().max_batch_bytes,
     };
-    let filled = match encoder.next(partition, options, broker, memory, effects) {
+    let filled = match encoder.next(partition, (options, count), broker, memory, effects) {
         Encoding::Waiting => return Front::Later,
         Encoding::Running => return Front::Held,
         Encoding::Done(filled) => filled,
@@ -78,6 +86,23 @@ pub(crate) fn bulk_next(
     (queued.span.batches, queued.fillers) = (filled.batches.max(2), filled.fillers);
     partition.queue_mut().replace_front(queued);
     Front::Plain
+}
+
+/// The number of entries that the next batch can have. They end with a batch of the source, or with the last hole of the fill behind such
+/// a batch. So a record follows or accompanies all fillers, and the cleaner leaves no empty batch at the end of a segment.
+fn fillable(partition: &Partition, bounds: Bounds, may_join: bool) -> usize {
+    let mut count = 0;
+    for (index, entry) in partition.queue().entries().take(ENTRIES).enumerate() {
+        let Entry::Batch(Queued { span, .. }) = entry else {
+            continue;
+        };
+        match bounds.admit(span.end_offset, span.max_timestamp) {
+            true if may_join || count == 0 => count = index.saturating_add(1),
+            false if count > 0 => return index,
+            _ => break,
+        }
+    }
+    count
 }
 
 /// The next owner could not tell a filled gap from a hole, so the gap is recorded first.

@@ -2,29 +2,31 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::time::Duration;
 
-use crate::domain::error_chain::chain;
+use futures::{StreamExt, stream};
+
+use crate::domain::partition::{BEHIND_HORIZON, Checked};
 use crate::domain::topics::cleaning::excluded_key;
-use crate::domain::types::{BrokerId, TopicId, TopicPartition};
-use crate::kafka::cleaner::obstacle;
-use crate::kafka::cluster::{Cluster, Lane};
-use crate::kafka::reader::{ReadOptions, VisibleReader};
+use crate::domain::types::{BrokerId, TopicPartition};
+use crate::kafka::cleaner::{compaction_lag, horizon, obstacle};
+use crate::kafka::cluster::Cluster;
+use crate::kafka::times::look_up;
 use crate::mirror::context::Context;
 use crate::mirror::keys::Tag;
-use crate::mirror::offsets::READ_TIMEOUT;
 use crate::mirror::response::BulkResponse;
+use crate::wire::fillers::FILLER_TIME;
+
+/// The partitions of a topic whose horizons are searched at the same time.
+const AT_ONCE: usize = 16;
 
 /// A partition whose first response has shown that a bulk fill is worthwhile.
 #[derive(Debug)]
 pub(super) struct Candidate {
     pub(super) tag: Tag,
     pub(super) name: TopicPartition,
-    pub(super) source_topic_id: TopicId,
+    /// The brokers whose cleaners are to be checked.
     pub(super) replicas: Vec<BrokerId>,
-    /// The end of the fill.
-    pub(super) end_offset: i64,
-    /// The time of its first batch.
-    pub(super) timestamp: i64,
 }
 
 /// The obstacle that this process knows without a request. The cleaners of the `stuck` brokers have left fillers.
@@ -43,7 +45,7 @@ pub(super) fn known_obstacle(
     ))
 }
 
-/// The obstacle of each candidate. `is_begun`: a partition of the topic has a stage.
+/// The horizon or the obstacle of each candidate. `is_begun`: a partition of the topic has a stage.
 pub(super) fn check(
     topic: Arc<str>,
     candidates: Vec<Candidate>,
@@ -55,41 +57,38 @@ pub(super) fn check(
     let ((destination, timeout), source) = (cx.destination(), cx.parts.source.clone());
     let now_ms = (cx.parts.wall_clock_ms)();
     async move {
-        let of_topic = Box::pin(obstacle(&destination, &topic, &replicas, is_begun, timeout)).await;
-        let mut found = Vec::new();
-        for candidate in candidates {
-            let obstacle = match of_topic.clone() {
-                Ok(None) => Box::pin(time_obstacle(&source, &candidate, now_ms)).await,
-                other => other,
+        let of_topic =
+            &Box::pin(obstacle(&destination, &topic, &replicas, is_begun, timeout)).await;
+        let lag_ms = &Box::pin(compaction_lag(&destination, &topic, timeout)).await;
+        let clusters = (&source, &destination);
+        let found = stream::iter(candidates).map(|one| async move {
+            let found = match (of_topic.clone(), lag_ms.clone()) {
+                (Ok(Some(obstacle)), _) => Ok(Checked::Obstacle(obstacle)),
+                (Err(error), _) | (_, Err(error)) => Err(error),
+                (Ok(None), Ok(lag_ms)) => {
+                    Box::pin(check_times(clusters, &one.name, (now_ms, lag_ms), timeout)).await
+                }
             };
-            found.push((candidate.tag, obstacle));
-        }
-        BulkResponse::Checked(found)
+            (one.tag, found)
+        });
+        BulkResponse::Checked(found.buffered(AT_ONCE).collect().await)
     }
 }
 
-/// The cleaner never reads the active segment. A broker rolls it for a batch that is more than `segment.ms` later than its first batch.
-async fn time_obstacle(
-    source: &Cluster,
-    candidate: &Candidate,
-    now_ms: i64,
-) -> Result<Option<String>, String> {
-    let options = ReadOptions {
-        request_timeout: READ_TIMEOUT,
-        patience: READ_TIMEOUT,
-        ..ReadOptions::new(Lane::Compare, true)
-    };
-    let last = candidate.end_offset.saturating_sub(1)..candidate.end_offset;
-    let (name, topic_id) = (candidate.name.clone(), candidate.source_topic_id);
-    let mut reader = VisibleReader::new(source.clone(), name, topic_id, last, options).sparing();
-    let batch = reader.next().await;
-    let batch = batch.map_err(|error| chain(&error).to_string())?;
-    let record = batch.and_then(|mut batch| batch.records.pop());
-    // An offset without a record gets a control record, which has the time of the broker.
-    let closing = record.map_or(now_ms, |record| record.timestamp);
-    let rolls = closing > candidate.timestamp.max(0).saturating_add(1);
-    Ok((!rolls).then(|| {
-        "the last record of the source is not later than its first record, so no append would close the last segment for the cleaner"
-            .to_owned()
-    }))
+async fn check_times(
+    (source, destination): (&Cluster, &Cluster),
+    name: &TopicPartition,
+    (now_ms, lag_ms): (i64, i64),
+    timeout: Duration,
+) -> Result<Checked, String> {
+    let horizon = horizon(source, name, now_ms, lag_ms, timeout).await?;
+    // Records that the copy has already can be in the segment that gets fillers.
+    if horizon < FILLER_TIME
+        || look_up(destination, name, horizon.saturating_add(1), timeout)
+            .await?
+            .is_some()
+    {
+        return Ok(Checked::Obstacle(BEHIND_HORIZON.to_owned()));
+    }
+    Ok(Checked::Horizon(horizon))
 }

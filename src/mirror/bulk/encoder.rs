@@ -13,15 +13,6 @@ use crate::mirror::partition::{Entry, Partition, Partitions};
 use crate::mirror::response::Response;
 use crate::wire::fillers::{FillOptions, Filled, Part, WORK_BYTES, fill};
 
-/// The maximum number of entries in one batch. A queue without holes is searched this far for each request.
-const ENTRIES: usize = 4_096;
-
-/// The entries that the next batch of a fill up to `end_offset` can have.
-pub(super) fn entries(partition: &Partition, end_offset: i64) -> impl Iterator<Item = &Entry> {
-    let entries = partition.queue().entries().take(ENTRIES);
-    entries.take_while(move |entry| entry.first_offset() < end_offset)
-}
-
 fn part(entry: &Entry) -> Part {
     match entry {
         Entry::Batch(queued) => Part::Batch(queued.batch.clone()),
@@ -59,7 +50,7 @@ impl Job {
 
     /// False if the queue was dropped since the job began, and does not have the same records again.
     fn is_current(&self, partition: &Partition) -> bool {
-        let mut queued = entries(partition, self.options.end_offset).map(part);
+        let mut queued = partition.queue().entries().map(part);
         (self.parts.iter()).all(|part| queued.next().as_ref() == Some(part))
     }
 }
@@ -71,11 +62,11 @@ pub(crate) struct Encoder {
 }
 
 impl Encoder {
-    /// Takes the batch for the front of the partition's queue, or starts its job.
+    /// Takes the batch for the first `entries` of the partition's queue, or starts its job.
     pub(super) fn next(
         &mut self,
         partition: &Partition,
-        options: FillOptions,
+        (options, entries): (FillOptions, usize),
         broker: BrokerId,
         memory: &mut Memory,
         effects: &mut Effects,
@@ -86,6 +77,7 @@ impl Encoder {
         }
         if let Some(job) = self.jobs.remove(&key)
             && job.options == options
+            && job.parts.len() <= entries
             && job.is_current(partition)
         {
             return job.encoding;
@@ -100,7 +92,12 @@ impl Encoder {
         {
             return Encoding::Waiting;
         }
-        let parts: Arc<[Part]> = entries(partition, options.end_offset).map(part).collect();
+        let parts: Arc<[Part]> = partition
+            .queue()
+            .entries()
+            .take(entries)
+            .map(part)
+            .collect();
         let input = Arc::clone(&parts);
         effects.send(async move {
             let ended = workers::run(Pool::Backlog, move || fill(&input, options)).await;
@@ -136,7 +133,7 @@ impl Encoder {
         self.jobs.retain(|key, job| {
             job.is_running()
                 || partitions.get(*key).is_some_and(|partition| {
-                    matches!(partition.bulk().gate(), Gate::Bulk { .. })
+                    matches!(partition.bulk().gate(), Gate::Bulk(_))
                         && partition.may_append()
                         && partition.machine().cursor() == Some(job.options.first_offset)
                         && job.is_current(partition)
@@ -155,18 +152,17 @@ mod tests {
         encoder: &mut Encoder,
         harness: &mut Harness,
         key: PartitionKey,
-        end_offset: i64,
+        batch_bytes: usize,
     ) -> Encoding {
         let options = FillOptions {
             first_offset: 10,
-            end_offset,
-            batch_bytes: 1 << 20,
+            batch_bytes,
         };
         let mirror = &mut harness.mirror;
         let partition = mirror.partitions.get(key).unwrap();
         encoder.next(
             partition,
-            options,
+            (options, 1),
             BrokerId(1),
             &mut mirror.memory,
             &mut mirror.effects,
@@ -181,22 +177,22 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_batch_is_encoded_again_if_its_hole_or_its_end_has_changed() {
-        for (hole_end, end_offset, jobs, fillers) in
-            [(50, 99, 1, 40), (30, 99, 2, 20), (50, 15, 2, 5)]
+    async fn a_batch_is_encoded_again_if_its_hole_or_its_size_has_changed() {
+        for (hole_end, batch_bytes, jobs, fillers) in
+            [(50, 999, 1, 40), (30, 999, 2, 20), (50, 900, 2, 40)]
         {
             let (mut harness, mut encoder) = (Harness::new(), Encoder::default());
             let key = harness.mirroring(10);
             harness.partition(key).push_hole(50, LeaderEpoch(1));
-            next(&mut encoder, &mut harness, key, 99);
+            next(&mut encoder, &mut harness, key, 999);
             harness.partition(key).drop_queue();
             harness.partition(key).push_hole(hole_end, LeaderEpoch(1));
             for _ in 0..jobs {
-                let found = next(&mut encoder, &mut harness, key, end_offset);
+                let found = next(&mut encoder, &mut harness, key, batch_bytes);
                 assert!(matches!(found, Encoding::Running), "{found:?}");
                 end_job(&mut encoder, &mut harness);
             }
-            let found = next(&mut encoder, &mut harness, key, end_offset);
+            let found = next(&mut encoder, &mut harness, key, batch_bytes);
             assert!(
                 matches!(&found, Encoding::Done(Some(one)) if one.fillers == fillers),
                 "{found:?}"
@@ -210,7 +206,7 @@ mod tests {
         let (mut harness, mut encoder) = (Harness::new(), Encoder::default());
         let key = harness.mirroring(10);
         harness.partition(key).push_hole(50, LeaderEpoch(1));
-        next(&mut encoder, &mut harness, key, 99);
+        next(&mut encoder, &mut harness, key, 999);
         encoder.drop_unused(&harness.mirror.partitions);
         assert_eq!(encoder.jobs.len(), 1);
         end_job(&mut encoder, &mut harness);

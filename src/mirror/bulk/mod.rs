@@ -24,7 +24,7 @@ use super::offsets::READ_TIMEOUT;
 use super::partition::{Partition, Partitions};
 use super::response::{BulkResponse, Response};
 use crate::domain::fill::FillStage;
-use crate::domain::partition::BulkTask;
+use crate::domain::partition::{BulkTask, Checked};
 use crate::domain::types::BrokerId;
 use crate::kafka::cleaner::{Scan, first_filler, shows};
 
@@ -66,29 +66,27 @@ impl Bulks {
         let task = partition.advance_bulk(cx, effects);
         let (tag, name) = partition.target();
         match task {
-            BulkTask::Wait | BulkTask::Mirror => {}
+            BulkTask::Wait | BulkTask::Mirror | BulkTask::FenceAgain => {}
             BulkTask::Write(stage) => {
                 let (topic, offset) = (&name.topic, partition.machine().acknowledged_end());
                 info!(mirror = %cx.name, %topic, partition = name.partition, offset, ?stage, "the bulk fill of holes goes to its next stage");
+                warn_of_remains(partition, stage, cx);
             }
-            BulkTask::Check {
-                end_offset,
-                timestamp,
-            } => {
+            BulkTask::Check => {
                 let leaders = cx.parts.destination.leaders();
                 let replicas = leaders.partition(&name).map(|one| one.replicas.clone());
-                let replicas = replicas.unwrap_or_default();
+                // A fill that has begun needs only its horizon, and goes on while a broker restarts.
+                let replicas = replicas
+                    .filter(|_| partition.fill_stage() == FillStage::None)
+                    .unwrap_or_default();
                 if let Some(found) = known_obstacle(&replicas, &self.stuck_brokers, cx) {
-                    return checked(partition, Ok(Some(found)), cx, effects);
+                    return checked(partition, Ok(Checked::Obstacle(found)), cx, effects);
                 }
                 let candidates = self.checks.entry(Arc::clone(&name.topic)).or_default();
                 candidates.push(Candidate {
                     tag,
                     name,
-                    source_topic_id: partition.source_topic_id(),
                     replicas,
-                    end_offset,
-                    timestamp,
                 });
             }
             BulkTask::Observe(stage) => match observed_brokers(partition, stage, cx) {
@@ -124,6 +122,9 @@ impl Bulks {
         let mut stuck = 0_usize;
         for partition in partitions.among(keys).filter(|one| one.has_bulk_work()) {
             stuck = stuck.saturating_add(usize::from(partition.bulk().is_stuck()));
+            if partition.bulk().absent_broker().is_some() {
+                cx.parts.destination.request_refresh();
+            }
             effects.step(partition.key(), Step::Append);
         }
         if self.stuck_partitions.replace(stuck) != Some(stuck) {
@@ -227,13 +228,33 @@ impl Bulks {
     }
 }
 
+/// Names the remains of a fill that a stop cannot remove. `stage` is the next stage.
+fn warn_of_remains(partition: &Partition, stage: FillStage, cx: &Context) {
+    let (mirror, name, bulk) = (&cx.name, partition.name(), partition.bulk());
+    let offset = partition.machine().acknowledged_end();
+    if bulk.may_end_empty() {
+        warn!(
+            %mirror, topic = %name.topic, partition = name.partition, offset,
+            "the stop ends a bulk fill in a topic with min.compaction.lag.ms, so a segment can end with an empty batch. kafka-go then \
+             reads the partition again and again until the cleaner has passed the next segment; other clients are not affected"
+        );
+    }
+    if let Some(broker) = bulk.absent_broker().filter(|_| stage == FillStage::None) {
+        warn!(
+            %mirror, topic = %name.topic, partition = name.partition, offset, %broker,
+            "the bulk fill ends without this broker, which is not in sync. Its replica can show records without a key until its cleaner \
+             has passed. Move the replica with kafka-reassign-partitions.sh before you start the broker"
+        );
+    }
+}
+
 fn checked(
     partition: &mut Partition,
-    obstacle: Result<Option<String>, String>,
+    found: Result<Checked, String>,
     cx: &Context,
     effects: &mut Effects,
 ) {
-    if partition.bulk_mut().checked(obstacle, Instant::now()) {
+    if partition.bulk_mut().checked(found, Instant::now()) {
         let (name, reason) = (partition.name(), partition.bulk().obstacle());
         warn!(
             mirror = %cx.name, topic = %name.topic, partition = name.partition, reason,
@@ -245,12 +266,15 @@ fn checked(
 
 /// The stage whose configs the topic needs. `None` if no fill has changed its configs.
 fn stage_of(topic: &Arc<str>, cx: &Context) -> Option<FillStage> {
-    let topics = cx.parts.states.model().filled_topics(&cx.name);
+    let topics = cx
+        .parts
+        .states
+        .model()
+        .filled_topics(&cx.name, (&cx.parts.source, &cx.parts.destination));
     topics.get(topic).map(|(_, stage)| *stage)
 }
 
-/// The brokers that must show the configs of a stage. Only the leader validates fillers, but every replica rolls by itself. A follower that
-/// is behind would get the closing append together with fillers, and roll in front of both.
+/// The brokers that must show the configs of a stage. Only the leader validates fillers, but every replica rolls by itself.
 fn observed_brokers(
     partition: &Partition,
     stage: FillStage,
@@ -261,17 +285,10 @@ fn observed_brokers(
     let Some((found, leader)) = found.and_then(|found| Some((found, found.leader?))) else {
         return Err("the partition has no leader".to_owned());
     };
-    if stage == FillStage::Filling {
-        return Ok(vec![leader]);
-    }
-    match found
-        .replicas
-        .iter()
-        .find(|broker| !found.isr.contains(broker))
-    {
-        Some(broker) => Err(format!("broker {broker} is not in sync")),
-        None => Ok(found.replicas.clone()),
-    }
+    Ok(match stage {
+        FillStage::Filling => vec![leader],
+        _ => found.isr.clone(),
+    })
 }
 
 fn scan(

@@ -93,8 +93,8 @@ impl Aligner {
                 };
                 *running = running.saturating_add(1);
                 let request = request(partition, end, cx);
-                if cx.topics.outdated.contains(&partition.name().topic) && !request.stops {
-                    let alignment = Alignment::Unavailable(NOT_LISTED.to_owned());
+                if let Some(cause) = cause_to_wait(partition, cx).filter(|_| !request.stops) {
+                    let alignment = Alignment::Unavailable(cause);
                     effects.send(ready(Response::Aligned(pair, tag, alignment)));
                 } else {
                     together.push((tag, request));
@@ -125,6 +125,19 @@ impl Aligner {
             partition.drive(effects, |machine| machine.compared(comparison));
         }
     }
+}
+
+fn cause_to_wait(partition: &Partition, cx: &Context) -> Option<String> {
+    if cx.topics.outdated.contains(&partition.name().topic) {
+        return Some(NOT_LISTED.to_owned());
+    }
+    // A comparison would take fillers for records, and a first copy would not see its prefix and its holes.
+    let mirror = cx
+        .upstream
+        .filling(partition.name(), partition.source_topic_id())?;
+    Some(format!(
+        "mirror {mirror} copies into the source, and the partition is not MIRRORING there yet"
+    ))
 }
 
 /// Reads the ends of all logs together. Each comparison then goes on alone.

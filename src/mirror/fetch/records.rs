@@ -7,7 +7,7 @@ use std::time::Duration;
 use tracing::debug;
 
 use super::recoder::Recoder;
-use super::request::delay;
+use super::request::{delay, delay_by};
 use super::{batches, transactions};
 use crate::domain::append::AppendMachine;
 use crate::domain::partition::{Cause, Event, SourceEnds};
@@ -23,6 +23,10 @@ use crate::mirror::offsets::{READ_TIMEOUT, read_log};
 use crate::mirror::partition::Partition;
 use crate::mirror::response::PartitionResponse;
 use crate::wire::error_code::ErrorCode;
+use crate::wire::fillers::has_fillers;
+
+/// The pause between two fetches of the fillers of another mirror. Each fetch decompresses a large batch.
+const FILLERS_PAUSE: Duration = Duration::from_secs(2);
 
 /// Takes the response to a fetch from `offset` on. True if the partition advanced.
 pub(super) fn take(
@@ -59,6 +63,11 @@ pub(super) fn take(
         return false;
     }
     let hole = transactions::limit_to_undecided(partition, &mut fetched);
+    let fillers = fetched
+        .batches
+        .iter()
+        .position(|batch| has_fillers(batch, offset));
+    fetched.batches.truncate(fillers.unwrap_or(usize::MAX));
     // The first batch after a restart tells how far the partition was behind.
     if let Some(first) = fetched.batches.first()
         && partition.queue_mut().take_continues_copy()
@@ -79,6 +88,9 @@ pub(super) fn take(
             .queue_mut()
             .reading_mut()
             .block("unfaithful", reason);
+    } else if fillers.is_some() {
+        partition.queue_mut().reading_mut().found_fillers();
+        delay_by(FILLERS_PAUSE, partition, effects);
     } else if let Some(error) = fetched.fault {
         batches::damaged(partition, &error, cx, effects);
     } else if let Some((end, epoch)) = hole {

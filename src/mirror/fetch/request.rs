@@ -46,8 +46,12 @@ pub(super) fn may_fetch(partition: &Partition, cx: &Context) -> bool {
 
 /// Leaves a partition out of the fetches for a moment.
 pub(super) fn delay(partition: &mut Partition, effects: &mut Effects) {
+    delay_by(RETRY_PAUSE, partition, effects);
+}
+
+pub(super) fn delay_by(pause: Duration, partition: &mut Partition, effects: &mut Effects) {
     partition.source_mut().set_delayed(true);
-    effects.wake_in(RETRY_PAUSE, Timer::EndDelay(partition.key()));
+    effects.wake_in(pause, Timer::EndDelay(partition.key()));
 }
 
 impl Request {

@@ -94,7 +94,8 @@ impl Partition {
                 };
                 self.write(write, cx, effects);
             }
-            BulkTask::Wait | BulkTask::Check { .. } | BulkTask::Observe(_) | BulkTask::Scan(_) => {}
+            BulkTask::FenceAgain => self.lifecycle.fence_again(),
+            BulkTask::Wait | BulkTask::Check | BulkTask::Observe(_) | BulkTask::Scan(_) => {}
         }
         task
     }
@@ -107,8 +108,17 @@ impl Partition {
         );
         let holes = self.stretch().filter(|stretch| stretch.kind == Kind::Holes);
         let machine = &self.machine;
+        let source_end = self.logs.source_ends.map(|ends| ends.last_stable_offset);
+        let hole_ends = self.queue.entries().map_while(|entry| match entry {
+            Entry::Hole(hole) => Some(hole.end_offset),
+            Entry::Batch(_) => None,
+        });
+        let passed = hole_ends
+            .last()
+            .unwrap_or_else(|| machine.acknowledged_end());
         let inputs = BulkInputs {
             now: Instant::now(),
+            now_ms: (cx.parts.wall_clock_ms)(),
             work: self.bulk_work(),
             stage: self.fill_stage(),
             may_write: self.recorded.is_settled() && cx.ownership.holds(&self.name),
@@ -123,12 +133,15 @@ impl Partition {
                 Some(Stop::Replicate { end } | Stop::End { end }) => Some(*end),
                 _ => None,
             },
-            source_end: self.logs.source_ends.map(|ends| ends.last_stable_offset),
+            source_end,
             has_entries: self.queue.front().is_some(),
             next_batch: self.queue.entries().find_map(|entry| match entry {
                 Entry::Batch(queued) => Some(queued.span),
                 Entry::Hole(_) => None,
             }),
+            is_exhausted: source_end.is_some_and(|end| end <= passed)
+                || self.queue.reading().blocked().is_some(),
+            isr: metadata.map(|one| one.isr.as_slice()).unwrap_or_default(),
             replicas: metadata
                 .map(|one| one.replicas.as_slice())
                 .unwrap_or_default(),

@@ -338,7 +338,7 @@ impl Partition {
         let is_held_back = match self.bulk.gate() {
             Gate::Shut => true,
             // A hole goes out together with the batches behind it.
-            Gate::Bulk { .. } => false,
+            Gate::Bulk(_) => false,
             Gate::Open | Gate::Closing { .. } => self.queue.next_hole().is_some(),
         };
         let comes_first = cursor.is_none() || self.machine.in_flight() > 0 || is_held_back;

@@ -259,6 +259,13 @@ fn blocker(partition: &Partition, cx: &Context) -> String {
 /// The source has offsets but returns no batch for them.
 fn missing_batch(partition: &Partition) -> Option<String> {
     let (ends, reading) = (partition.logs().source_ends?, partition.queue().reading());
+    if reading.is_at_fillers() {
+        return Some(format!(
+            "waits for the mirror that copies into the source to remove its fillers from offset {} on; if that mirror has ended, remove \
+             them with kafka-delete-records.sh, or let the cleaner pass",
+            reading.offset
+        ));
+    }
     reading.lacks_batch().then(|| {
         format!(
             "waits for the source, which has offsets up to {} but gives no batch from offset {} on; truemirror retries",

@@ -289,3 +289,38 @@ async fn a_lower_leader_epoch_counts_when_no_response_has_had_the_higher_epoch_f
         );
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn the_fillers_of_another_mirror_are_not_copied() {
+    use crate::wire::fillers::{FillOptions, Part, fill};
+    let hole = [Part::Hole {
+        end_offset: 20,
+        epoch: LeaderEpoch(1),
+    }];
+    let in_bulk = fill(
+        &hole,
+        FillOptions {
+            first_offset: 10,
+            batch_bytes: 999,
+        },
+    )
+    .unwrap()
+    .batch;
+    let in_gap = Empties::default().batch(10, 20, 999, 0).unwrap();
+    for mut batch in [in_bulk, in_gap] {
+        let mut harness = Harness::new();
+        let key = harness.mirroring(10);
+        batch.header.producer_id = harness.partition(key).machine().config().producer_id;
+        let mut outcome = response(20, 20, Vec::new());
+        outcome.partitions[0].batches.push(batch);
+        harness.fetched(key, outcome);
+        assert!(harness.partition(key).queue().is_empty());
+        assert!(
+            harness
+                .status(key)
+                .reason
+                .unwrap()
+                .contains("fillers from offset 10")
+        );
+    }
+}

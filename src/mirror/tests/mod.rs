@@ -181,7 +181,7 @@ impl Harness {
         let clusters = (cluster(Side::Source), cluster(Side::Destination));
         let (parts, channels) = parts(clusters, 1, states, group, metrics);
         parts.source_contact.answered();
-        let mirror = Mirror::new(parts);
+        let mirror = Mirror::new(parts, Upstream::default());
         let mut harness = Self {
             mirror,
             membership,

@@ -13,8 +13,9 @@ use crate::domain::types::{BatchHeader, Codec, ProducerEpoch, ProducerId, Sequen
 use crate::mirror::response::Served;
 use crate::wire::batch::{ProducerStamp, RawBatch, rewrite_for_follower};
 use crate::wire::encode::{BatchOptions, encode_raw_batch};
+use crate::wire::fillers::{FILLER_TIME, has_fillers};
 use crate::wire::recode::{Piece, RecodeLimits, recode};
-use crate::wire::records::is_abort_marker;
+use crate::wire::records::{Record, is_abort_marker};
 
 /// A follower appends a chunk to one segment, and the index of a segment has offsets of 31 bits.
 const CHUNK_OFFSETS: i64 = (1 << 31) - 2;
@@ -56,7 +57,7 @@ impl Chunks {
             chunk_bytes,
             sum: Served::at(reading.offset, reading.epoch),
             reading,
-            max_timestamp: -1,
+            max_timestamp: FILLER_TIME,
             open: None,
             ready: VecDeque::new(),
         }
@@ -120,6 +121,9 @@ impl Chunks {
     /// Unlike a leader, a follower takes a batch that lacks offsets.
     fn add_from_reading(&mut self, batch: &RawBatch) -> Result<(), String> {
         let header = &batch.header;
+        if has_fillers(batch, self.reading.offset) {
+            return Err("the source still has the fillers of another mirror".to_owned());
+        }
         if header.base_offset >= self.reading.offset && !header.has(BatchHeader::LOG_APPEND_TIME) {
             return self.add(batch);
         }
@@ -140,18 +144,29 @@ impl Chunks {
         }
     }
 
-    /// Ends the hole behind the last batch with a batch without records, as a cleaner leaves it. A log ends only behind a batch.
+    /// Ends the hole behind the last batch with a control record. A log ends only behind a batch, and kafka-go misreads a log that ends
+    /// with an empty batch.
     pub(super) fn end_hole(&mut self) -> Result<(), String> {
         if self.reading.offset <= self.sum.end_offset {
             return Ok(());
         }
         let options = BatchOptions {
             partition_leader_epoch: self.reading.epoch,
-            // A later time would lead a lookup by time to this batch.
-            max_timestamp: Some(self.max_timestamp),
+            flags: BatchHeader::TRANSACTIONAL | BatchHeader::CONTROL,
+            producer_id: self.producer.0,
+            producer_epoch: self.producer.1,
             ..BatchOptions::plain(Codec::None)
         };
-        let batch = encode_raw_batch(&[], self.reading.offset.saturating_sub(1), &options);
+        let offset = self.reading.offset.saturating_sub(1);
+        let abort = Record {
+            offset,
+            // A later time would lead a lookup by time to this record.
+            timestamp: self.max_timestamp,
+            key: Some(Bytes::from_static(&[0; 4])),
+            value: Some(Bytes::from_static(&[0; 6])),
+            headers: Vec::new(),
+        };
+        let batch = encode_raw_batch(&[abort], offset, &options);
         self.add(&batch.map_err(|error| chain(&error).to_string())?)?;
         self.close();
         Ok(())
@@ -184,9 +199,14 @@ impl Chunks {
             slices: Vec::new(),
         });
         open.bytes = open.bytes.saturating_add(size);
-        open.slices.extend(rewrite_for_follower(batch, &stamp));
+        let records = if header.has(BatchHeader::CONTROL) {
+            open.slices.push(batch.bytes.clone());
+            0
+        } else {
+            open.slices.extend(rewrite_for_follower(batch, &stamp));
+            u64::try_from(header.record_count).unwrap_or(0)
+        };
         let (sum, epoch) = (self.sum, header.partition_leader_epoch);
-        let records = u64::try_from(header.record_count).unwrap_or(0);
         self.sum = Served {
             end_offset,
             epoch,
@@ -318,7 +338,7 @@ mod tests {
     }
 
     #[test]
-    fn a_hole_at_the_end_gets_a_batch_without_records() {
+    fn a_hole_at_the_end_gets_a_control_record() {
         let marker = BatchHeader::TRANSACTIONAL | BatchHeader::CONTROL;
         let mut chunks = chunks(0, 1 << 20);
         chunks
@@ -331,7 +351,9 @@ mod tests {
         assert_eq!(served.len(), 2);
         let header = served[1].header;
         assert_eq!((header.base_offset, header.end_offset()), (900, 901));
-        assert_eq!((header.record_count, header.max_timestamp), (0, 5));
+        assert_eq!((header.record_count, header.max_timestamp), (1, 5));
+        assert!(is_abort_marker(&served[1], 100).unwrap());
+        assert_eq!(chunks.sum().records, 1);
         assert_eq!(header.producer_id, OURS.0);
     }
 
