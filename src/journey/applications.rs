@@ -1,5 +1,6 @@
 //! The applications of the active cluster: plain and transactional producers, and consumer groups that remember every record that they
-//! have read. Each record has a number of its own as its value. Must not know truemirror.
+//! have read. Each record has a number of its own as its value, and a tombstone as a header. Consumers have Kafka's default
+//! `auto.offset.reset=latest`. Must not know truemirror.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -11,7 +12,7 @@ use super::kafka::log::Log;
 use super::kafka::{APPLICATIONS, Commit, Configs, Kafka, State};
 use crate::domain::types::{BatchHeader, Codec, ProducerEpoch, ProducerId, TopicPartition};
 use crate::wire::encode::{BatchOptions, encode_batch};
-use crate::wire::records::Record;
+use crate::wire::records::{Header, Record};
 
 /// The numbers of records.
 pub(super) type Numbers = BTreeSet<u64>;
@@ -24,7 +25,14 @@ const TRANSACTIONAL: [ProducerId; 2] = [ProducerId(1), ProducerId(2)];
 /// The producer that stays at the old cluster.
 pub(super) const FORGOTTEN: ProducerId = ProducerId(7);
 
-const TOPIC_CONFIGS: [&[(&str, &str)]; 6] = [
+/// A store that needs every version of the last day.
+pub(super) const VERSIONED: &[(&str, &str)] = &[
+    ("cleanup.policy", "compact"),
+    ("min.compaction.lag.ms", "86400000"),
+];
+
+const TOPIC_CONFIGS: [&[(&str, &str)]; 7] = [
+    VERSIONED,
     &[],
     &[("retention.ms", "3600000")],
     &[("retention.ms", "-1"), ("max.message.bytes", "2000000")],
@@ -69,7 +77,11 @@ pub(super) struct Applications {
 
 /// The number of a record of the applications.
 pub(super) fn number(record: &Record) -> Option<u64> {
-    str::from_utf8(record.value.as_ref()?).ok()?.parse().ok()
+    let in_header = || record.headers.first()?.value.as_ref();
+    str::from_utf8(record.value.as_ref().or_else(in_header)?)
+        .ok()?
+        .parse()
+        .ok()
 }
 
 pub(super) fn numbers(log: &Log) -> Numbers {
@@ -229,23 +241,25 @@ impl Applications {
                 self.end_transaction(producer, false);
             }
         } else if !self.quiet.contains(&partition) {
-            self.write_batch(&partition, producer);
+            self.write_batch(&partition, producer, None);
         }
     }
 
     /// A plain producer writes to the first partition of the first topic, also if that partition is quiet.
     pub(super) fn write_to_first_partition(&mut self) {
         let partition = self.partitions().remove(0);
-        self.write_batch(&partition, None);
+        self.write_batch(&partition, None, None);
     }
 
-    /// Writes a batch behind offsets that the cleaner has emptied. A topic without compaction gets a whole transaction.
-    pub(super) fn write_with_hole(&mut self, partition: &TopicPartition) {
+    /// Writes a batch behind offsets that the cleaner has emptied. Without compaction, partition 0 gets a whole transaction.
+    pub(super) fn write_with_hole(&mut self, partition: &TopicPartition, time: i64) {
         if self.topics[&partition.topic].configs["cleanup.policy"].contains("compact") {
             log(&mut self.cluster.state(), partition).skip(one_of(&[0, 1, 9, 80]));
-            self.write_batch(partition, None);
+            self.write_batch(partition, None, Some(time));
+        } else if partition.partition > 0 {
+            self.write_batch(partition, None, Some(time));
         } else {
-            self.write_batch(partition, Some(TRANSACTIONAL[0]));
+            self.write_batch(partition, Some(TRANSACTIONAL[0]), Some(time));
             self.end_transaction(TRANSACTIONAL[0], chance(65));
         }
     }
@@ -255,7 +269,12 @@ impl Applications {
         state.denies_write(&partition.topic, APPLICATIONS)
     }
 
-    fn write_batch(&mut self, partition: &TopicPartition, producer: Option<ProducerId>) {
+    fn write_batch(
+        &mut self,
+        partition: &TopicPartition,
+        producer: Option<ProducerId>,
+        time: Option<i64>,
+    ) {
         let written = self.written + 1..=self.written + one_of(&[1, 1, 2, 4]);
         self.written = *written.end();
         let mut options = BatchOptions::plain(Codec::None);
@@ -274,12 +293,19 @@ impl Applications {
             self.acknowledged.extend(written.clone());
         }
         self.cluster.change(|state| {
-            let records = (0..).zip(written.clone()).map(|(offset, number)| Record {
-                offset,
-                timestamp: state.now_ms(),
-                key: Some(format!("k{}", below(6)).into()),
-                value: Some(number.to_string().into()),
-                headers: Vec::new(),
+            let records = (0..).zip(written.clone()).map(|(offset, number)| {
+                let mut value = Some(number.to_string().into());
+                let tombstone = chance(10).then(|| Header {
+                    key: "number".into(),
+                    value: value.take(),
+                });
+                Record {
+                    offset,
+                    timestamp: time.unwrap_or_else(|| state.now_ms()),
+                    key: Some(format!("k{}", below(6)).into()),
+                    value,
+                    headers: tombstone.into_iter().collect(),
+                }
             });
             let records: Vec<Record> = records.collect();
             let log = log(state, partition);
@@ -348,11 +374,11 @@ impl Applications {
         }
     }
 
-    /// The offset at which a group goes on; without a commit, the start of the log. No unread record may lie below it.
+    /// The offset at which a group goes on; without a valid commit, the end of the log. No unread record may lie below a commit.
     fn position(&self, group: usize, partition: &TopicPartition) -> i64 {
         let (name, mut state) = (GROUPS[group], self.cluster.state());
         let committed = state.group(name).offsets.get(partition);
-        let committed = committed.map_or(0, |commit| commit.offset);
+        let committed = committed.map_or(-1, |commit| commit.offset);
         let log = log(&mut state, partition);
         assert!(
             committed <= log.end(),
@@ -370,21 +396,75 @@ impl Applications {
                 record.offset
             );
         }
-        committed.max(log.start())
+        if committed < log.start() {
+            log.last_stable()
+        } else {
+            committed
+        }
+    }
+
+    /// The first record that a group would pass without having read it, if it went to the end of this log.
+    pub(super) fn first_unread(&self, group: usize, log: &Log) -> Option<Record> {
+        let is_unread = |number| !self.read[group].contains(&number);
+        log.committed()
+            .into_iter()
+            .find(|record| number(record).is_some_and(is_unread))
+    }
+
+    /// Both groups read a partition. Returns the offset below which the applications delete its records then, if they run at `cluster`.
+    pub(super) fn read_to_delete(
+        &mut self,
+        cluster: &Kafka,
+        partition: &TopicPartition,
+    ) -> Option<i64> {
+        if !self.is_running
+            || self.cluster.address() != cluster.address()
+            || self.is_fenced(partition)
+        {
+            return None;
+        }
+        (0..GROUPS.len())
+            .map(|group| self.read_some(group, partition))
+            .min()
+    }
+
+    /// Takes the records that a cleaner has removed at `now_ms`. The owner of the topic relies on its `min.compaction.lag.ms`.
+    pub(super) fn assert_cleanable(
+        &self,
+        partition: &TopicPartition,
+        before: &[Record],
+        log: &Log,
+        now_ms: i64,
+    ) {
+        let lag: i64 = self.topics[&partition.topic].configs["min.compaction.lag.ms"]
+            .parse()
+            .unwrap();
+        let kept = log.committed();
+        let mut young = before
+            .iter()
+            .filter(|one| lag > 0 && one.timestamp > now_ms - lag);
+        let lost = young.find(|one| one.offset >= log.start() && !kept.contains(one));
+        assert_eq!(
+            lost, None,
+            "the cleaner removes a guaranteed version of {partition}"
+        );
+    }
+
+    /// Returns the new commit.
+    fn read_some(&mut self, group: usize, partition: &TopicPartition) -> i64 {
+        let from = self.position(group, partition);
+        let stable = log(&mut self.cluster.state(), partition)
+            .last_stable()
+            .max(from);
+        let offset = one_of(&[stable, offset_between(from, stable)]);
+        self.commit(group, partition, offset);
+        offset
     }
 
     /// A group reads some records and commits.
     pub(super) fn consume(&mut self) {
         let (group, partition) = (below(GROUPS.len()), one_of(&self.partitions()));
-        let from = self.position(group, &partition);
-        let stable = log(&mut self.cluster.state(), &partition)
-            .last_stable()
-            .max(from);
-        self.commit(
-            group,
-            &partition,
-            one_of(&[stable, offset_between(from, stable)]),
-        );
+        self.read_some(group, &partition);
         if group == 1 && self.has_open_commit && !self.is_fenced(&partition) {
             self.cluster.state().group(GROUPS[group]).unstable = [partition].into();
         }

@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use super::applications::number;
 use super::kafka::log::records;
 use super::kafka::{Kafka, State};
 use crate::domain::fill::FillStage;
@@ -97,10 +98,10 @@ impl Watch {
             assert_eq!(stage, FillStage::None, "{name} is {}", value.state);
             // A disturbed stop before the first MIRRORING can leave the empty records of the prefix, as `docs/mirroring.md` says.
             let may_keep_prefix = !self.was_mirroring.contains(key);
-            // Each record of the applications has a value.
+
             let mut shown = partition.log.committed().into_iter();
             let filler = shown.find(|record| {
-                record.key.is_none() || (record.value.is_none() && !may_keep_prefix)
+                record.key.is_none() || (number(record).is_none() && !may_keep_prefix)
             });
             assert_eq!(filler, None, "{name} is {} and has a filler", value.state);
         }

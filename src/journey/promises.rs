@@ -7,7 +7,7 @@ use std::sync::Arc;
 use super::applications::{Applications, GROUPS, Numbers, number, numbers};
 use super::kafka::Kafka;
 use super::kafka::log::Log;
-use crate::domain::types::TopicPartition;
+use crate::domain::types::{BatchHeader, Codec, TopicPartition};
 use crate::wire::records::Record;
 
 /// A source and its copy.
@@ -145,6 +145,7 @@ impl Pair<'_> {
             let is_compacted =
                 self.applications.topics()[topic].configs["cleanup.policy"].contains("compact");
             equal(&source.log, &copy.log, is_compacted)
+                .and_then(|()| finds_times(&copy.log))
                 .map_err(|fault| format!("the copy differs: {partition} {fault}"))?;
         }
         drop((source, copy));
@@ -166,7 +167,7 @@ impl Pair<'_> {
                 continue;
             };
             let (originals, mut copied) = (source.log.committed(), copy.log.committed());
-            copied.retain(|one| one.value.is_some() && one.offset >= source.log.start());
+            copied.retain(|one| number(one).is_some() && one.offset >= source.log.start());
             let is_compacted =
                 self.applications.topics()[topic].configs["cleanup.policy"].contains("compact");
             let is_right = |one: &Record| {
@@ -193,13 +194,18 @@ impl Pair<'_> {
         for group in GROUPS {
             for (partition, commit) in &source.group(group).offsets.clone() {
                 let found = copy.partition(&partition.topic, partition.partition);
-                let start = found.map_or(0, |found| found.log.start());
+                let (start, expired) =
+                    found.map_or((0, 0), |found| (found.log.start(), found.log.expired_end));
                 let arrived = copy
                     .group(group)
                     .offsets
                     .get(partition)
                     .map(|one| one.offset);
-                if arrived.map(|offset| offset.max(start)) == Some(commit.offset.max(start)) {
+                let is_right = |offset: i64| {
+                    offset == commit.offset
+                        || offset.max(expired.min(start)) == commit.offset.max(start)
+                };
+                if arrived.is_some_and(is_right) {
                     continue;
                 }
                 // Two unrelated logs count as equal if the source's cleaner has removed all their common offsets. A first copy lowers no
@@ -216,6 +222,34 @@ impl Pair<'_> {
                     return Err(format!(
                         "an offset does not arrive: {group} has {} in {partition}, and {arrived:?} at the copy",
                         commit.offset
+                    ));
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// No group of the source would go to the end of a stopped copy and pass unread records. If the operator `is_warned`, a group may lack
+    /// all commits of a topic.
+    pub(super) fn has_valid_commits(&self, is_warned: bool) -> Result<(), String> {
+        let (mut source, mut copy) = (self.source.state(), self.copy.state());
+        for (index, group) in GROUPS.into_iter().enumerate() {
+            let commits = copy.group(group).offsets.clone();
+            for partition in source.group(group).offsets.keys() {
+                let Ok(found) = copy.partition(&partition.topic, partition.partition) else {
+                    continue;
+                };
+                let (log, commit) = (&found.log, commits.get(partition).map(|one| one.offset));
+                let is_valid = match commit {
+                    // The retention of the stopped topic can overtake a group, as at the source.
+                    Some(offset) => offset.max(log.expired_end) >= log.start(),
+                    None => is_warned && commits.keys().all(|other| other.topic != partition.topic),
+                };
+                if !is_valid && let Some(record) = self.applications.first_unread(index, log) {
+                    return Err(format!(
+                        "a group skips to the end: {group} has {commit:?} in {partition}, which starts at {}, and has not read offset {}",
+                        log.start(),
+                        record.offset
                     ));
                 }
             }
@@ -282,4 +316,27 @@ fn equal(source: &Log, copy: &Log, is_compacted: bool) -> Result<(), String> {
             brief(&source)
         )),
     }
+}
+
+/// An application that looks up the time of a record does not pass this record.
+fn finds_times(copy: &Log) -> Result<(), String> {
+    for Record {
+        offset, timestamp, ..
+    } in copy.committed()
+    {
+        // Brokers give control records the time of the copy, and their cleaners leave the time in an empty batch. `verify` names a
+        // look-up that fails for this reason.
+        let is_of_broker = copy
+            .batch_at(timestamp)
+            .is_some_and(|first| first.has(BatchHeader::CONTROL) || first.record_count == 0);
+        // Producers can give a removed record a later time than the next records have.
+        let is_of_producer = copy.batch_at(timestamp).is_some_and(|first| {
+            first.base_offset < copy.start() && first.codec() != Ok(Codec::Zstd)
+        });
+        let found = copy.record_at(timestamp).map(|record| record.offset);
+        if !is_of_broker && !is_of_producer && found.is_none_or(|found| found > offset) {
+            return Err(format!("gives {found:?} for the time of offset {offset}"));
+        }
+    }
+    Ok(())
 }

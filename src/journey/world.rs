@@ -222,14 +222,15 @@ impl World {
                 for partition in &partitions {
                     if cluster.state().is_to_be_cleaned(partition) {
                         info!(cluster = cluster.state().name, %partition, "the cleaner works");
-                        self.shrink(cluster, partition, Log::clean);
+                        let young = cluster.state().young(&partition.topic);
+                        self.shrink(cluster, partition, |log| log.clean(young));
                     }
                 }
             }
         }
     }
 
-    /// Retention or the cleaner changes a log. The records that go are nobody's fault.
+    /// Retention or the cleaner changes a log. The records that go are nobody's fault, unless the topic guarantees them.
     pub(super) fn shrink(
         &self,
         cluster: &Kafka,
@@ -237,10 +238,14 @@ impl World {
         shrink: impl FnOnce(&mut Log),
     ) {
         let removed = cluster.change(|state| {
+            let now_ms = state.now_ms();
             let found = state.partition(&partition.topic, partition.partition);
             let log = &mut found.unwrap().log;
-            let before = numbers(log);
+            let (before, records) = (numbers(log), log.committed());
             shrink(log);
+            self.applications
+                .borrow()
+                .assert_cleanable(partition, &records, log, now_ms);
             &before - &numbers(log)
         });
         self.applications.borrow_mut().expire(removed);
@@ -276,7 +281,7 @@ impl World {
         }
     }
 
-    /// Retention or the cleaner works on a partition of any cluster, as far as the configs in force allow it.
+    /// Retention, the cleaner or the applications remove records of any cluster, as far as the configs in force allow it.
     fn remove_records(&self) {
         let partition = one_of(&self.applications.borrow().partitions());
         let copies: Vec<Vec<Record>> = (self.clusters.iter())
@@ -286,11 +291,20 @@ impl World {
                 Some(found.ok()?.log.committed())
             })
             .collect();
-        let removed = one_of(&self.clusters).change(|state| {
+        let cluster = one_of(&self.clusters);
+        let read = chance(40)
+            .then(|| {
+                self.applications
+                    .borrow_mut()
+                    .read_to_delete(&cluster, &partition)
+            })
+            .flatten();
+        let removed = cluster.change(|state| {
             let (name, topic) = (state.name, &*partition.topic);
             state.partition(topic, partition.partition).ok()?;
             let policy = state.config(topic, "cleanup.policy");
-            let deletes = policy.contains("delete") && state.config(topic, "retention.ms") != "-1";
+            let deletes = policy.contains("delete") && (read.is_some() || state.config(topic, "retention.ms") != "-1");
+let (young, now_ms) = (state.young(topic), state.now_ms());
             let compacts = policy.contains("compact") && (!deletes || chance(70));
             if compacts && !state.may_compact(topic, partition.partition) {
                 return None;
@@ -299,15 +313,17 @@ impl World {
             let mut before = numbers(log);
             let stable = log.last_stable();
             let end = one_of(&[stable, offset_between(log.start(), stable)]);
-            if compacts {
-                info!(cluster = name, %partition, end, "the cleaner works");
+            if compacts { let (end, records) = (end.min(log.end_before(young)), log.committed());
+info!(cluster = name, %partition, end, "the cleaner works");
                 log.compact(end);
+self.applications.borrow().assert_cleanable(&partition, &records, log, now_ms);
                 for copy in &copies {
                     before.extend(seemingly_cleaned(copy, log, end));
                 }
             } else if deletes {
-                info!(cluster = name, %partition, end, "retention works");
-                log.raise_start(end);
+                let end = read.map_or(end, |read| read.min(stable));
+info!(cluster = name, %partition, end, by_applications = read.is_some(), "records are deleted");
+log.expire(end);
             }
             let dropped = self.dropped.borrow();
             let dropped = dropped

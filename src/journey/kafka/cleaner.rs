@@ -46,17 +46,32 @@ impl State {
         }
     }
 
+    /// The earliest time of the records that `min.compaction.lag.ms` keeps from the cleaner.
+    pub(crate) fn young(&self, topic: &str) -> i64 {
+        match self
+            .config(topic, "min.compaction.lag.ms")
+            .parse::<i64>()
+            .unwrap()
+        {
+            0 => i64::MAX,
+            lag => self.now_ms() - lag + 1,
+        }
+    }
+
     /// True if the configs make the cleaner work on a partition at once. With the usual dirty ratio, the time of a pass is unknown.
     pub(crate) fn is_to_be_cleaned(&mut self, partition: &TopicPartition) -> bool {
         let topic = &*partition.topic;
+        if !self.topics.contains_key(topic) {
+            return false;
+        }
+        let young = self.young(topic);
         let found = self.partition(topic, partition.partition);
-        let is_dirty = found.is_ok_and(|found| found.log.is_dirty());
+        let is_dirty = found.is_ok_and(|found| found.log.is_dirty(young));
         let is_zero = |key: &str| self.config(topic, key).parse::<f64>().unwrap() <= 0.0;
         is_dirty
             && self.cleaner == Some(Cleaner::On)
             && self.config(topic, "cleanup.policy").contains("compact")
             && is_zero("min.cleanable.dirty.ratio")
-            && is_zero("min.compaction.lag.ms")
     }
 
     /// True if a pass over any part of this log is possible by chance. Records without a key never go by chance: a copy cannot wait for it.

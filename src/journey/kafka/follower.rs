@@ -19,6 +19,7 @@ use crate::wire::api::list_offsets::{ListOffsetsPartition, ListOffsetsRequest, L
 use crate::wire::batch::Batches;
 use crate::wire::error_code::ErrorCode;
 use crate::wire::frame::{RequestFrame, decode_response, response_correlation_id};
+use crate::wire::records::is_abort_marker;
 use crate::wire::schema::Request;
 
 const FETCH_VERSION: i16 = 17;
@@ -159,7 +160,9 @@ impl State {
             assert!(
                 header.base_offset >= log.end()
                     && header.partition_leader_epoch == sent.current_leader_epoch
-                    && (header.attributes & !BatchHeader::CODEC_MASK) == 0,
+                    && header.record_count > 0
+                    && ((header.attributes & !BatchHeader::CODEC_MASK) == 0
+                        || is_abort_marker(&batch, usize::MAX).unwrap()),
                 "the guest serves {header:?} of {topic} for {sent:?}"
             );
             has_hole |= header.end_offset() - log.end() > i64::from(header.record_count);

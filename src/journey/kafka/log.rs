@@ -15,6 +15,9 @@ use crate::wire::records::{Record, Records};
 /// Batches of a producer that a broker recognises when they come again.
 const WINDOW: usize = 5;
 
+/// A segment with this many batches is full.
+const SEGMENT_BATCHES: usize = 5;
+
 /// A broker's memory of a producer.
 #[derive(Clone, Debug)]
 pub(crate) struct Producer {
@@ -49,6 +52,12 @@ pub(crate) struct Log {
     pub(crate) uploaded_end: i64,
     /// The first batch of the active segment.
     active: Option<BatchHeader>,
+    /// The first offsets of the segments behind the first segment.
+    rolls: BTreeSet<i64>,
+    /// The batches of the first segment that lie below the start.
+    trimmed: Vec<BatchHeader>,
+    /// The cluster's own retention or applications have removed the records below this offset.
+    pub(crate) expired_end: i64,
     /// The cleaner has passed the closed segments below this offset.
     cleaned_end: i64,
 }
@@ -254,25 +263,76 @@ impl Log {
     /// Kafka's `LogSegment.shouldRoll` for the last batch. Only the times of the records count, not the broker's clock.
     pub(crate) fn roll(&mut self, segment_ms: i64) {
         if let (Some(first), Some(last)) = (self.active, self.batches.last())
-            && last.header.max_timestamp - first.max_timestamp > segment_ms
+            && (last.header.max_timestamp - first.max_timestamp > segment_ms
+                || self.segment(first.base_offset).count() > SEGMENT_BATCHES)
         {
             self.active = Some(last.header);
+            self.rolls.insert(last.header.base_offset);
         }
     }
 
-    /// The end of the offsets that the cleaner may read: never the active segment.
-    fn cleanable_end(&self) -> i64 {
-        let closed_end = self.active.map_or(self.end, |first| first.base_offset);
-        closed_end.min(self.last_stable())
+    fn segment_start(&self, offset: i64) -> i64 {
+        self.rolls
+            .range(..=offset)
+            .next_back()
+            .copied()
+            .unwrap_or(0)
     }
 
-    pub(crate) fn is_dirty(&self) -> bool {
-        self.cleanable_end() > self.cleaned_end.max(self.start)
+    /// The batches of the segment that has this offset.
+    fn segment(&self, offset: i64) -> impl Iterator<Item = &RawBatch> {
+        let end = self
+            .rolls
+            .range(offset + 1..)
+            .next()
+            .copied()
+            .unwrap_or(i64::MAX);
+        let index = |offset| {
+            self.batches
+                .partition_point(|one| one.header.base_offset < offset)
+        };
+        self.batches[index(self.segment_start(offset))..index(end)].iter()
+    }
+
+    /// The first batch on the disk with this time or a later time.
+    pub(crate) fn batch_at(&self, time: i64) -> Option<&BatchHeader> {
+        let mut headers = self
+            .trimmed
+            .iter()
+            .chain(self.batches.iter().map(|batch| &batch.header));
+        headers.find(|header| header.max_timestamp >= time)
+    }
+
+    /// Kafka's `UnifiedLog.searchOffsetInLocalLog`: it searches only the first segment that has such a time.
+    pub(crate) fn record_at(&self, time: i64) -> Option<Record> {
+        let batches = self.segment(self.batch_at(time)?.base_offset);
+        let mut found = batches
+            .filter(|batch| batch.header.max_timestamp >= time)
+            .flat_map(records);
+        found.find(|record| record.timestamp >= time && record.offset >= self.start)
+    }
+
+    /// The end of the segments that have no record of this time or a later time.
+    pub(crate) fn end_before(&self, time: i64) -> i64 {
+        self.batch_at(time)
+            .map_or(self.end, |young| self.segment_start(young.base_offset))
+    }
+
+    /// The end of the offsets that the cleaner may read: never the active segment, nor a segment with a `young` time.
+    fn cleanable_end(&self, young: i64) -> i64 {
+        let closed_end = self.active.map_or(self.end, |first| first.base_offset);
+        closed_end
+            .min(self.last_stable())
+            .min(self.end_before(young))
+    }
+
+    pub(crate) fn is_dirty(&self, young: i64) -> bool {
+        self.cleanable_end(young) > self.cleaned_end.max(self.start)
     }
 
     /// One pass of the cleaner over the closed segments.
-    pub(crate) fn clean(&mut self) {
-        self.cleaned_end = self.cleanable_end();
+    pub(crate) fn clean(&mut self, young: i64) {
+        self.cleaned_end = self.cleanable_end(young);
         self.compact(self.cleaned_end);
     }
 
@@ -328,6 +388,8 @@ impl Log {
         (self.start, self.end) = (self.start.min(end), end);
         self.active = self.active.filter(|first| first.base_offset < end);
         self.cleaned_end = self.cleaned_end.min(end);
+        self.rolls.retain(|start| *start < end);
+        self.trimmed.retain(|header| header.base_offset < end);
         let mut aborted = std::mem::take(&mut self.aborted);
         aborted.retain(|(_, offsets)| offsets.end < end);
         self.producers.clear();
@@ -347,7 +409,19 @@ impl Log {
 
     pub(crate) fn raise_start(&mut self, start: i64) {
         self.start = self.start.max(start);
-        self.batches.retain(|one| one.header.end_offset() > start);
+        let below = self
+            .batches
+            .partition_point(|one| one.header.end_offset() <= start);
+        self.trimmed
+            .extend(self.batches.drain(..below).map(|batch| batch.header));
+        let first = self.segment_start(self.start);
+        self.trimmed.retain(|header| header.base_offset >= first);
+    }
+
+    /// Like [`Self::raise_start`], for retention and applications.
+    pub(crate) fn expire(&mut self, end: i64) {
+        self.raise_start(end);
+        self.expired_end = self.expired_end.max(end);
     }
 
     /// One pass of the cleaner over the batches below `end`. Control records go a pass later than the records of their transaction.
@@ -356,6 +430,9 @@ impl Log {
         let count = self
             .batches
             .partition_point(|one| one.header.end_offset() <= end);
+        if count > 0 {
+            self.trimmed.clear();
+        }
         let dirty: Vec<RawBatch> = self.batches.drain(..count).collect();
         let committed = dirty.iter().filter(|one| self.is_committed(&one.header));
         let newest: BTreeMap<_, _> = committed

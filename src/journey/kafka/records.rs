@@ -10,7 +10,7 @@ use kafka_protocol::messages::{ListTransactionsRequest, ListTransactionsResponse
 use super::log::{Log, only_batch, records};
 use super::{BROKER, Fill, Kafka, State, TRUEMIRROR};
 use crate::domain::topics::rescue::is_rescue_topic;
-use crate::domain::types::{BrokerId, LeaderEpoch, ProducerEpoch, ProducerId};
+use crate::domain::types::{BrokerId, Codec, LeaderEpoch, ProducerEpoch, ProducerId};
 use crate::host::random::random;
 use crate::wire::api::admin::text;
 use crate::wire::api::delete_records::*;
@@ -188,6 +188,10 @@ impl State {
         if lacks_key && self.config(topic, "cleanup.policy").contains("compact") {
             return Err(ErrorCode::INVALID_RECORD);
         }
+        assert!(
+            !lacks_key || matches!(batch.header.codec(), Ok(Codec::None | Codec::Gzip)),
+            "a bulk fill of {topic} needs a codec that a client may lack"
+        );
         let ahead = self.config(topic, "message.timestamp.after.max.ms");
         if batch.header.max_timestamp - self.now_ms() > ahead.parse().unwrap() {
             return Err(ErrorCode::INVALID_TIMESTAMP);
@@ -301,6 +305,7 @@ impl State {
                     wanted.partition_index,
                     wanted.current_leader_epoch,
                 );
+                let mut timestamp = -1;
                 let found = log.map(|log| {
                     let offset = match wanted.timestamp {
                         -1 if is_stable => log.last_stable(),
@@ -309,6 +314,13 @@ impl State {
                         // The first local offset, and the last uploaded one.
                         -4 => log.uploaded_end.max(log.start()),
                         -5 => log.uploaded_end - 1,
+                        time @ 0.. => {
+                            let found = log
+                                .record_at(time)
+                                .filter(|record| !is_stable || record.offset < log.last_stable());
+                            timestamp = found.as_ref().map_or(-1, |record| record.timestamp);
+                            found.map_or(-1, |record| record.offset)
+                        }
                         other => panic!("the cluster cannot look up the time {other}"),
                     };
                     (offset, log.last_epoch())
@@ -317,7 +329,7 @@ impl State {
                 ListOffsetsPartitionResponse {
                     partition_index: wanted.partition_index,
                     error_code: found.err().unwrap_or_default(),
-                    timestamp: -1,
+                    timestamp,
                     offset,
                     leader_epoch,
                 }

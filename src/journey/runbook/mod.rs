@@ -513,6 +513,12 @@ impl<'w> Operator<'w> {
         })
         .await;
         let lost: Numbers = self.check(mirror, |pair| pair.missing());
+        let log = self.world.story.since(logged);
+        let is_warned = log
+            .lines()
+            .any(|line| line.contains("WARN") && line.contains("auto.offset.reset"));
+        self.check(mirror, |pair| pair.has_valid_commits(is_warned))
+            .unwrap_or_else(|fault| panic!("after a stop {fault}"));
         if is_exact {
             self.check(mirror, |pair| pair.has_equal_offsets())
                 .unwrap_or_else(|fault| panic!("after a stop {fault}"));
@@ -528,7 +534,6 @@ impl<'w> Operator<'w> {
             !is_exact,
             "a stop with a living source loses records: {lost:?}"
         );
-        let log = self.world.story.since(logged);
         assert!(
             log.lines()
                 .any(|line| line.contains("WARN") && line.contains("missing_offsets")),

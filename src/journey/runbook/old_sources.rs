@@ -9,12 +9,15 @@ use tracing::info;
 use super::{Mirror, Operator, reason, restart};
 use crate::domain::types::TopicPartition;
 use crate::journey::announcements::Announcements;
+use crate::journey::applications::{GROUPS, VERSIONED};
 use crate::journey::chance::{below, chance, millis_below, offset_between, one_of};
 use crate::journey::kafka::{Cleaner, Commit, Fill, Kafka, State};
 use crate::journey::world::{Events, World};
 
 /// Above `prefix_limit`, so only a jump reaches it.
 const FAR: i64 = 300_000_000_000;
+
+const HOUR_MS: i64 = 3_600_000;
 
 /// A group that has consumers at the destination only.
 const READER: &str = "reader";
@@ -83,7 +86,8 @@ impl<'w> Operator<'w> {
         let partitions = {
             let mut applications = self.world.applications.borrow_mut();
             let policy = one_of(&["compact", "compact", "compact,delete"]);
-            applications.add_topic_with(&[("cleanup.policy", policy)]);
+            let plain = [("cleanup.policy", policy)];
+            applications.add_topic_with(if chance(30) { VERSIONED } else { &plain });
             applications.add_topic_with(&[]);
             if chance(40) {
                 applications.add_topic();
@@ -107,23 +111,34 @@ impl<'w> Operator<'w> {
         self.world
             .shrink(&self.world.clusters[0], partition, |log| {
                 log.skip(offsets);
-                log.raise_start(log.end());
+                log.expire(log.end());
             });
     }
 
     /// Writes records with holes between them.
     async fn write_past(&self, partition: &TopicPartition) {
         let applications = &self.world.applications;
-        for _ in 0..one_of(&[1, 4, 8, 12]) {
-            applications.borrow_mut().write_with_hole(partition);
+        let source = &self.world.clusters[0];
+        let (count, times, begun_ms) = (one_of(&[1, 4, 8, 12]), below(8), source.state().now_ms());
+        for left in (0..count).rev() {
+            let time = match times {
+                0 => begun_ms,
+                // Some of these times lie in the future.
+                1 => begun_ms + offset_between(-60, 3) * HOUR_MS,
+                2 => begun_ms - left,
+                3 => source.state().now_ms(),
+                _ => begun_ms - left * 5 * HOUR_MS,
+            };
+            applications.borrow_mut().write_with_hole(partition, time);
             // A broker rolls its segments by the times of the records.
             sleep(Duration::from_millis(10)).await;
         }
         // This leaves holes inside of batches, and batches without records.
         if self.policy_has(partition, "compact") && chance(30) {
+            let young = source.state().young(&partition.topic);
             self.world
                 .shrink(&self.world.clusters[0], partition, |log| {
-                    log.compact(offset_between(log.start(), log.end()));
+                    log.compact(offset_between(log.start(), log.end()).min(log.end_before(young)));
                 });
         }
     }
@@ -188,6 +203,9 @@ impl<'w> Operator<'w> {
         info!("the operator stops the mirror in the middle of a fill");
         let (mirror, destination) = (self.first(), &self.world.clusters[1]);
         self.world.applications.borrow_mut().stop(false);
+        if chance(40) {
+            self.lose_sources(&[mirror]).await;
+        }
         self.stop(mirror, false).await;
         self.check(mirror, |pair| pair.has_first_records())
             .unwrap_or_else(|fault| panic!("after a stop {fault}"));
@@ -202,6 +220,16 @@ impl<'w> Operator<'w> {
     async fn repair_cleaner(&self) {
         let (world, destination) = (self.world, &self.world.clusters[1]);
         sleep(Duration::from_secs(30)).await;
+        // The source can die at any moment of a fill.
+        let committed = world.clusters[0].state().group(GROUPS[0]).offsets.clone();
+        self.until(async || {
+            let copied = destination.state().group(GROUPS[0]).offsets.clone();
+            let lacking = committed.keys().find(|one| !copied.contains_key(one));
+            lacking.map_or(Ok(()), |one| {
+                Err(format!("a group gets no offset during a fill: {one}"))
+            })
+        })
+        .await;
         if chance(40) {
             let events = world.events.replace(Events::None);
             sleep(STUCK).await;
