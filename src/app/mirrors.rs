@@ -359,6 +359,7 @@ impl Mirrors {
             lister: lister.clone(),
             configs: configs.clone(),
             groups: mirror.groups.sync.then_some(switch_rounds),
+            group_filter: mirror.groups.filter.clone(),
             fence: write_fence.clone(),
         };
         let view = MirrorView {

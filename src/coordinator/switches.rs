@@ -17,6 +17,19 @@ impl ReadModel {
 }
 
 impl Handle {
+    /// Names a member of the group whose version does not end its appends at a stop without a control record.
+    pub(crate) fn late_appender(&self) -> Option<String> {
+        let membership = self.membership.borrow();
+        let old = membership
+            .members
+            .iter()
+            .find(|member| &*member.version == "0.1.0")?;
+        Some(format!(
+            "process {} has version 0.1.0 and can append after a stop; upgrade it or end it",
+            old.sidecar_id
+        ))
+    }
+
     /// The current record. The response gives the right to decide by it.
     pub(crate) async fn switch_here(
         &self,

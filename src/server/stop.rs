@@ -33,6 +33,9 @@ impl MirrorService {
         let (mirror, model) = (&request.mirror_name, self.states.model());
         let patterns = matcher(&request.patterns)?;
         self.known(mirror)?;
+        if let Some(reason) = self.states.late_appender().filter(|_| !request.dry_run) {
+            warn!(%mirror, reason, "the stop goes on; start no producer yet");
+        }
         let named = request.topics.iter().map(|topic| &topic.topic_name);
         let named: BTreeSet<Arc<str>> = named.cloned().collect();
         let is_meant = |name: &Arc<str>| named.contains(name) || patterns.matches(name);

@@ -11,6 +11,15 @@ use super::writable::until_writable;
 use crate::domain::failover::forecast::Count;
 use crate::host;
 
+pub(super) const RESTART: &str =
+    "Restart each client: a client that keeps running can lose writes or skip records.";
+
+const UNCOPIED_GROUPS: &str = "A group whose offsets are not copied skips to the end, unless it has auto.offset.reset=earliest.";
+
+const DEAD_SOURCE: &str = "WARNING: the source does not answer. The copy can lack its newest records, and can have a transaction in \
+    only some of its partitions. Groups read some records again, and new groups have no offsets. Check the results of exactly-once \
+    applications.\n";
+
 impl TopicCommand<'_> {
     /// Stops topics; true if no topic was refused. The server gets the patterns too: only it finds the newest topics of the source.
     pub(super) async fn stop(&self, consent: bool, wait: bool) -> Result<bool, OperateError> {
@@ -50,6 +59,17 @@ impl TopicCommand<'_> {
             return self.wait_for(wait, resolved.left_out).await;
         }
         let all_accepted = self.print(&outcome)?;
+        if !self.dry_run
+            && outcome
+                .topics
+                .iter()
+                .any(|topic| topic.error_code.is_none())
+        {
+            if described.iter().any(|mirror| !mirror.source_reachable) {
+                write(host::stderr(), DEAD_SOURCE)?;
+            }
+            write(host::stderr(), &format!("{RESTART}\n{UNCOPIED_GROUPS}\n"))?;
+        }
         if let Some(message) = epochs::unconfirmed(&outcome.topics).filter(|_| self.raise_epochs) {
             return write(host::stderr(), &message).map(|()| false);
         }

@@ -11,6 +11,7 @@ use super::change::{confirm, write};
 use super::epochs;
 use super::members::address_of;
 use super::server::{OperateError, Server, ServerArgs, accepted, secured};
+use super::stop::RESTART;
 use super::topics::TopicArgs;
 use super::writable::until_writable;
 use crate::cli::output::{abridged, counted};
@@ -304,7 +305,7 @@ fn done(mirror: &str, switch: &SwitchValue) -> String {
         }
     };
     format!(
-        "mirror {mirror}: {} switched in {:.2} s; the destination is writable\n{}Start the clients at the destination now.\n{source}\n",
+        "mirror {mirror}: {} switched in {:.2} s; the destination is writable\n{}Start the clients at the destination now. {RESTART}\n{source}\n",
         counted(switch.topics.len(), "topic"),
         switch.time().as_secs_f64(),
         warnings(switch)

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use crate::config::NameFilter;
 use crate::domain::error_chain::chain;
 use crate::domain::failover::switch::Event;
 use crate::domain::state_topic::switch::SwitchOptions;
@@ -23,6 +24,7 @@ pub(crate) struct Switcher {
     pub(crate) configs: ConfigSync,
     /// Absent if groups are not synced.
     pub(crate) groups: Option<SwitchRounds>,
+    pub(crate) group_filter: NameFilter,
     pub(crate) fence: WriteFence,
 }
 
@@ -33,6 +35,9 @@ impl Switcher {
 
     /// Checks the rights for the write fence, the elections and the commits. For the commits it runs an ordinary round of the group sync.
     pub(super) async fn check_rights(&self, topics: &[Arc<str>], options: &SwitchOptions) -> Event {
+        if let Some(obstacle) = self.context().states.late_appender() {
+            return Event::Obstacle(obstacle);
+        }
         if options.fence
             && let Err(error) = self.fence.check(topics).await
         {

@@ -98,7 +98,8 @@ impl Switcher {
         let found = self.list(topics, &options.patterns).await;
         let found = found.map_err(|_| "not all partitions are MIRRORING".to_owned())?;
         let context = self.context();
-        let (growing, producers, groups, moved) = tokio::join!(
+        let (losses, growing, producers, groups, moved) = tokio::join!(
+            self.losses(topics),
             self.growing(&found.partitions),
             self.producers(&found.partitions),
             self.groups_with_members(&context.source, topics),
@@ -121,6 +122,7 @@ impl Switcher {
                 listed(&new)
             ));
         }
+        lines.extend(losses.iter().map(|loss| format!("WARNING: {loss}")));
         Ok(lines)
     }
 

@@ -4,6 +4,7 @@
 mod context;
 mod dry_run;
 mod logs;
+mod losses;
 mod run;
 
 use std::time::Duration;
@@ -77,6 +78,7 @@ impl Switcher {
         };
         let known = clock.filter(|known| known.id == value.id);
         let mut run = Run {
+            losses: Vec::new(),
             switcher: self,
             clock: *clock.insert(known.unwrap_or_else(|| Clock::of(&value))),
             value,

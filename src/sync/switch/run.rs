@@ -81,6 +81,8 @@ pub(super) struct Run<'s> {
     pub(super) clock: Clock,
     /// Its step is the recorded one.
     pub(super) value: SwitchValue,
+    /// They become warnings if the switch reaches its stop.
+    pub(super) losses: Vec<String>,
 }
 
 impl Run<'_> {
@@ -150,6 +152,7 @@ impl Run<'_> {
                 // The last copy of configs comes before the fence, so that producers do not wait for it.
                 let all = topics.iter().cloned().collect();
                 switcher.configs.clone().last_round(&all).await;
+                self.losses = Box::pin(switcher.losses(topics)).await;
                 switcher.check_rights(topics, &self.value.options).await
             }
             Task::Fence => match switcher.fence.set(topics).await {
@@ -199,6 +202,9 @@ impl Run<'_> {
 
     /// The point of no return. `compared_at` is the start of the last comparison.
     async fn stop(&mut self, compared_at: Instant) -> Result<(), Interrupted> {
+        for loss in std::mem::take(&mut self.losses) {
+            self.warn(loss);
+        }
         let (context, time) = (self.switcher.context(), self.unrecorded());
         self.value.spend(time);
         self.value.reason = None;

@@ -238,7 +238,7 @@ async fn begin(context: &Context, subject: &Subject<'_>) -> Result<Acted, Repair
             mirror = %context.mirror, %topic, partition, offset, %reason, deleted_topic_id = %topic_id,
             deleted_partitions = count(subject.at_destination),
             "destination topic differs from its source: truemirror deletes it with all of its partitions, and copies the topic again \
-             from the beginning"
+             from the beginning. Groups that are not copied lose their offsets: reset them before their consumers start"
         );
     }
     mark(context, topic, (subject.at_source.topic_id, topic_id), true).await?;

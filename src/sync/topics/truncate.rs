@@ -209,7 +209,8 @@ pub(super) async fn truncate(context: &Context, subject: &Subject<'_>) -> Result
             warn!(
                 mirror = %context.mirror, %topic, partition, from_offset = surplus.from, end_offset = surplus.end,
                 records = surplus.records, cleaned = surplus.is_cleaned,
-                "truemirror removes the records that only the destination has"
+            "truemirror removes the records that only the destination has, and moves groups back. Reset the groups that truemirror may \
+             not describe, or they skip new records"
             );
         }
         let permission = || may_cut(context, topic, topic_id);
