@@ -1,11 +1,14 @@
 //! The binary: command line, configuration, logging, exit code. Must not do anything else.
 
+mod move_states;
+
 use std::backtrace::{Backtrace, BacktraceStatus};
 use std::fmt::Display;
 use std::io::{self, IsTerminal, Write};
 use std::panic;
 use std::process::ExitCode;
 
+use clap::{ArgMatches, CommandFactory, FromArgMatches};
 use tokio::runtime::Runtime;
 use tracing::error;
 use tracing_subscriber::EnvFilter;
@@ -31,6 +34,12 @@ fn main() -> ExitCode {
     // With transparent huge pages, each partly used 2 MiB of the allocator counts in full. A refusal costs only memory.
     #[cfg(target_os = "linux")]
     rustix::thread::disable_transparent_huge_pages(true).ok();
+    if let Some(matches) = cli::Cli::command()
+        .get_matches()
+        .subcommand_matches("move-states")
+    {
+        return ExitCode::from(move_states(matches).unwrap_or_else(|code| code));
+    }
     let (command, flags) = cli::parse(std::env::args_os()).unwrap_or_else(|error| error.exit());
     let done = match command {
         Command::Init(args) => init(&args, &flags.init),
@@ -120,6 +129,16 @@ fn plan(args: &PlanArgs) -> Result<u8, u8> {
         plan.to_string()
     };
     Ok(print(&text, plan.failed()))
+}
+
+fn move_states(matches: &ArgMatches) -> Result<u8, u8> {
+    let args = ConfigArgs::from_arg_matches(matches).map_err(|error| fail(exit::USAGE, error))?;
+    let to = matches.get_one::<String>("to").ok_or(exit::USAGE)?;
+    let (config, runtime) = prepare(&args, Some("error"))?;
+    let text = runtime
+        .block_on(move_states::run(&config, to))
+        .map_err(|error| failed(chain(&*error)))?;
+    Ok(print(&text, false))
 }
 
 fn strimzi(args: &StrimziArgs) -> Result<u8, u8> {

@@ -164,6 +164,16 @@ groups:
             The log has a line for each fault ("configuration not reloaded") with file, line and key. "truemirror check" prints them as
             well. Correct the file; truemirror reads it again by itself. Until then a restart fails.
 
+      - alert: TruemirrorStateNotWritable
+        expr: truemirror_state_topic_unwritable > 0
+        for: 2m
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $labels.instance }} cannot write to the state topic, so a failover would fail"
+          description: >-
+            Copying can go on, but stop, switch and pause fail. "truemirror check" and the status page name the cause and its remedy.
+
       - alert: TruemirrorStateNotLoaded
         expr: truemirror_state_partitions{state="loading"} > 0
         for: 5m

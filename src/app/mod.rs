@@ -2,6 +2,7 @@
 
 mod mirrors;
 mod reload;
+mod state_watch;
 mod view;
 
 use std::io;
@@ -21,6 +22,7 @@ use tracing::{error, info};
 
 use self::mirrors::{Mirrors, Shared};
 use self::reload::Reload;
+use self::state_watch::StateWatch;
 use self::view::{MirrorView, MirrorViews, View};
 use crate::config::{Config, Connection, Http, Listener, Security};
 use crate::coordinator::{CoordinatorParts, Coordinators, Handle, Sharing, StateTopic};
@@ -151,6 +153,7 @@ pub async fn run(config: Config, path: &Path) -> Result<(), AppError> {
         configs,
         view,
         status,
+        state_error,
         to_peers,
     } = Daemon::start(&config, &metrics).await?;
     let reload = Reload {
@@ -169,7 +172,8 @@ pub async fn run(config: Config, path: &Path) -> Result<(), AppError> {
     };
     let access = http_access(&config.http, &sources.metrics)?;
     let http_stop = CancellationToken::new();
-    parts.spawn(http::serve(listener, sources, access, http_stop.clone()).map(Ok));
+    parts
+        .spawn(http::serve_with(listener, sources, state_error, access, http_stop.clone()).map(Ok));
     info!(
         version = env!("CARGO_PKG_VERSION"),
         mirrors = config.mirrors.len(),
@@ -212,6 +216,7 @@ pub(crate) struct Daemon {
     pub(crate) configs: mpsc::Sender<Config>,
     view: View,
     status: http::StatusSource,
+    state_error: watch::Receiver<Option<String>>,
     to_peers: Secured,
 }
 
@@ -241,6 +246,20 @@ impl Daemon {
         let group = start_member(&context, identity.clone(), work, &mut parts)?;
         let (states, cluster) =
             start_coordinators(&context, &identity, &group, compared.clone(), &mut parts)?;
+        let (shown, state_error) = watch::channel(None);
+        let watching = StateWatch {
+            cluster: cluster.clone(),
+            topic: config.state.topic.as_str().into(),
+            request_timeout: config.destination.connection.request_timeout,
+            states: states.clone(),
+            metrics: metrics.clone(),
+            shown,
+        };
+        parts.spawn(
+            stop.clone()
+                .run_until_cancelled_owned(Box::pin(watching.run()))
+                .map(|_| Ok(())),
+        );
         let shared = Shared {
             metrics: metrics.clone(),
             to_destination: to_destination.clone(),
@@ -290,6 +309,7 @@ impl Daemon {
             configs,
             view,
             status,
+            state_error,
             to_peers,
         })
     }

@@ -49,12 +49,30 @@ pub mod exit {
     version,
     about = "Mirrors topics from one Kafka cluster to another with identical offsets",
     after_help = AFTER_HELP,
-    max_term_width = 100
+    max_term_width = 100,
+    subcommands = [MoveStatesArgs::command().name("move-states").display_order(usize::MAX)]
 )]
 pub struct Cli {
     /// The command to run.
     #[command(subcommand)]
     pub command: Command,
+}
+
+/// Copy the state topic to another name
+///
+/// Use it if the brokers reserve the name of the state topic. End all truemirror processes of the destination first. Afterwards set
+/// state.topic to the new name, and start the processes. The old topic stays as it is.
+// The program handles this command, because a new variant of `Command` would break its users.
+#[derive(Debug, Parser)]
+#[command(
+    after_help = "Examples:\n  truemirror move-states --config truemirror.toml --to __truemirror_state"
+)]
+struct MoveStatesArgs {
+    #[command(flatten)]
+    config: ConfigArgs,
+    /// The name of the new state topic
+    #[arg(long, value_name = "TOPIC")]
+    to: String,
 }
 
 /// The flags that [`Cli`] accepts but does not store. A new field in a released type would break its users.

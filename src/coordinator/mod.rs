@@ -43,6 +43,7 @@ mod tail;
 mod topic;
 mod turns;
 mod upstream;
+mod writable;
 mod write_fence;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -76,6 +77,7 @@ use self::topic::TopicIds;
 pub use self::topic::{StateTopic, StateTopicError};
 pub(crate) use self::turns::TurnError;
 pub(crate) use self::upstream::Upstream;
+pub(crate) use self::writable::Unwritable;
 use crate::domain::assign::STATE_TOPIC;
 use crate::domain::error_chain::chain;
 use crate::domain::state_topic::route;

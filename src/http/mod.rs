@@ -29,7 +29,7 @@ use hyper::{Method, Request, Response, StatusCode};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::Mutex;
+use tokio::sync::{Mutex, watch};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
@@ -96,6 +96,17 @@ pub async fn serve(
     access: Access,
     stop: CancellationToken,
 ) {
+    serve_with(listener, sources, watch::channel(None).1, access, stop).await;
+}
+
+/// Like [`serve`], and shows why the state topic takes no writes.
+pub(crate) async fn serve_with(
+    listener: TcpListener,
+    sources: Sources,
+    state_error: watch::Receiver<Option<String>>,
+    access: Access,
+    stop: CancellationToken,
+) {
     let Access { tls, token } = access;
     match listener.local_addr() {
         Ok(addr) => {
@@ -109,6 +120,7 @@ pub async fn serve(
     sampler.spawn(Arc::clone(&history).follow(Arc::clone(&sources.status)));
     let endpoint = Arc::new(Endpoint {
         sources,
+        state_error,
         history,
         token,
         one_at_a_time: Arc::new(Mutex::new(())),
@@ -197,6 +209,7 @@ truemirror: paths of this endpoint
 
 struct Endpoint {
     sources: Sources,
+    state_error: watch::Receiver<Option<String>>,
     history: Arc<History>,
     token: Option<BearerToken>,
     /// Gathering 100,000 series takes megabytes. Only one request does it at a time, and later ones wait.
@@ -312,8 +325,11 @@ impl Endpoint {
             }
             "/api/v1/status" => {
                 let sources = self.sources.clone();
-                self.json(headers, move || status_json::encode(&(sources.status)()))
-                    .await
+                let state_error = self.state_error.borrow().clone();
+                self.json(headers, move || {
+                    status_json::encode(&(sources.status)(), state_error.as_deref())
+                })
+                .await
             }
             "/api/v1/peers" => {
                 let responses = (self.sources.peers)().await;

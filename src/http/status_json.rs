@@ -12,8 +12,11 @@ use crate::domain::status::{
 use crate::domain::topics::configs::differs_from_held;
 
 /// The snapshot as indented JSON: people read it with curl.
-pub(super) fn encode(status: &Status) -> Result<Vec<u8>, serde_json::Error> {
-    let mut bytes = serde_json::to_vec_pretty(&document(status))?;
+pub(super) fn encode(
+    status: &Status,
+    state_topic_error: Option<&str>,
+) -> Result<Vec<u8>, serde_json::Error> {
+    let mut bytes = serde_json::to_vec_pretty(&document(status, state_topic_error))?;
     bytes.push(b'\n');
     Ok(bytes)
 }
@@ -25,6 +28,8 @@ struct StatusJson<'s> {
     sidecar: &'s str,
     group: GroupJson<'s>,
     destination: ClusterJson<'s>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    state_topic_error: Option<&'s str>,
     mirrors: Vec<MirrorJson<'s>>,
 }
 
@@ -177,13 +182,14 @@ fn transaction(open: &OpenTransaction) -> OpenTransactionJson {
     }
 }
 
-fn document(status: &Status) -> StatusJson<'_> {
+fn document<'s>(status: &'s Status, state_topic_error: Option<&'s str>) -> StatusJson<'s> {
     StatusJson {
         version: &status.version,
         started_at_seconds: status.started_at_seconds,
         sidecar: &status.sidecar,
         group: group(&status.group),
         destination: cluster(&status.destination),
+        state_topic_error,
         mirrors: status
             .mirrors
             .iter()

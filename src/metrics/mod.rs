@@ -187,6 +187,8 @@ table::table! {
         "Destination brokers without a truemirror process on their host (destination.broker_id); 0 if no process has a broker_id.", &[];
     state_partitions: IntGaugeVec = "truemirror_state_partitions",
         "Partitions of the state topic by state: loaded or still loading.", &["state"];
+    pub(crate) state_topic_unwritable: IntGauge = "truemirror_state_topic_unwritable",
+        "1 if the state topic takes no writes, so that a stop or a switch would fail.", &[];
     pub state_keys: IntGauge = "truemirror_state_keys",
         "Keys with a value in the state topic: partitions, topics, mirrors, coordinators.", &[];
     state_writes: IntCounterVec = "truemirror_state_writes_total",

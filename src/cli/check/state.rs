@@ -11,6 +11,7 @@ use super::report::CheckReport;
 use crate::cli::survey::Connected;
 use crate::cli::survey::state::{creation, errors};
 use crate::config;
+use crate::coordinator::Unwritable;
 use crate::domain::error_chain::chain;
 
 const TOPIC: &str = "state topic";
@@ -31,6 +32,24 @@ pub(super) async fn topic(
     report: &mut CheckReport,
 ) {
     let name: Arc<str> = state.topic.as_str().into();
+    match Unwritable::find(&destination.cluster, &name, destination.timeout).await {
+        // The rows below name all missing rights.
+        Ok(None | Some(Unwritable::Denied)) => {}
+        Ok(Some(cause)) => {
+            return report.fail(
+                TOPIC,
+                SIDE,
+                cause.words(&name),
+                cause.remedy(&destination.cluster, &name),
+            );
+        }
+        Err(error) => report.warn(
+            TOPIC,
+            SIDE,
+            format!("cannot check that {name} takes writes: {error}"),
+            SEE_LOG,
+        ),
+    }
     match destination.metadata.topics.get(&name) {
         Some(topic) if topic.error.is_none() => {
             existing(state, topic.partitions.len(), destination, report).await

@@ -70,6 +70,7 @@ function obstaclesOf(status, partitions, now) {
   const silence = (cluster) =>
     isKnown(cluster.last_contact_seconds) ? `has not answered for ${duration(cluster.last_contact_seconds)}` : "has not answered yet";
   const { destination, group } = status;
+  if (status.state_topic_error) add(status.state_topic_error, "remove the cause now, before you need a failover. `truemirror check` tests the topic", true);
   if (!answers(destination)) {
     add(
       `The destination ${serversInWords(destination)} ${silence(destination)}${error(destination)}. This process copies nothing.`,

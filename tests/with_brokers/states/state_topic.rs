@@ -7,14 +7,16 @@ use truemirror::domain::state_log::{StateKey, StateValue, TopicValue};
 use crate::states::fixtures::{make_state_topic, state_record};
 use crate::support::daemon::{Daemon, config, state_topic};
 use crate::support::kafka::{ConfigOf, shared_pair, unique};
-use crate::support::operate::{done, operate};
+use crate::support::operate::{check, done, offline, operate};
 use crate::support::pairs::proxied_pair;
 use crate::support::poll_until;
 use crate::support::producer::{Producer, ProducerOptions, records};
 use crate::support::proxy::{Action, Rule};
 use crate::support::raw::{FETCH, on_fetch_answer};
 use crate::support::status::{is_in, wait_mirrored};
-use crate::support::steps::{produce, start, trim, wait_in};
+use crate::support::steps::{
+    arrives, end, produce, reconfigure, start, stop_and_time, trim, wait_in,
+};
 
 #[tokio::test]
 async fn a_state_topic_is_read_from_where_it_begins_and_without_what_was_aborted() {
@@ -115,4 +117,78 @@ async fn an_order_is_neither_confirmed_nor_followed_before_its_record_is_written
     destination.alter_config(&state, &limit(None)).await;
     done(&mut daemon, &pause).await;
     wait_in(&mut daemon, &topic, 0, "PAUSED").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_state_topic_that_takes_no_writes_is_named_and_its_states_move_to_another_name() {
+    let (source, destination) = shared_pair().await;
+    let (copied, stopped) = (unique("moved"), unique("moved-stopped"));
+    let topics = [copied.as_str(), stopped.as_str()];
+    for topic in topics {
+        source.create_topic(topic, 1, 1, &[]).await;
+        produce(source, topic, 0, &records(1, 3)).await;
+    }
+    let mut daemon = start(source, destination, &topics);
+    arrives(source, destination, &topics).await;
+    stop_and_time(&mut daemon, &stopped, 1).await;
+    let (old, new, file) = (
+        state_topic(&topics),
+        unique("__moved"),
+        daemon.config_file(),
+    );
+    destination
+        .alter_config(
+            &ConfigOf::Topic(old.clone()),
+            &[("max.message.bytes", Some("20"))],
+        )
+        .await;
+    let moving = async || offline("move-states", &file, &["--to", &new]).await;
+    let (code, printed) = moving().await;
+    assert!(
+        code == Some(1) && printed.contains("still has members"),
+        "{printed}"
+    );
+    daemon
+        .wait_metric("truemirror_state_topic_unwritable", &[], 1.0)
+        .await;
+    let status = daemon.status().await.unwrap();
+    assert!(
+        status["state_topic_error"]
+            .as_str()
+            .unwrap()
+            .contains("max.message.bytes")
+    );
+    let (code, printed) = check(&file, &["--json"]).await;
+    assert!(
+        code == Some(1) && printed.contains("a stop or a switch would fail"),
+        "{printed}"
+    );
+
+    end(&mut daemon).await;
+    let (code, printed) = moving().await;
+    assert_eq!(code, Some(0), "{printed}");
+    let (code, printed) = moving().await;
+    assert!(code == Some(1) && printed.contains("exists"), "{printed}");
+    reconfigure(
+        &daemon,
+        &format!("topic = {old:?}"),
+        &format!("topic = {new:?}"),
+    );
+    daemon.start_again();
+    wait_in(&mut daemon, &stopped, 0, "STOPPED").await;
+    produce(source, &copied, 0, &records(2, 3)).await;
+    arrives(source, destination, &[&copied]).await;
+    done(
+        &mut daemon,
+        &["stop", "--mirror", "test", "--all", "--yes", "--wait"],
+    )
+    .await;
+
+    end(&mut daemon).await;
+    reconfigure(&daemon, &new, "__share_group_state");
+    let (code, printed) = check(&file, &["--json"]).await;
+    assert!(
+        code == Some(1) && printed.contains("reserve the name"),
+        "{printed}"
+    );
 }

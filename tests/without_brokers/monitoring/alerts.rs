@@ -61,6 +61,17 @@ fn exposed(metrics: &Metrics) -> String {
     metrics.text().unwrap()
 }
 
+const UNWRITABLE: &str = "TruemirrorStateNotWritable";
+
+/// Only the daemon can set the gauge of [`UNWRITABLE`], so the text gets this fault.
+fn exposed_with(metrics: &Metrics, alert: &str) -> String {
+    let value = u8::from(alert == UNWRITABLE);
+    exposed(metrics).replace(
+        "state_topic_unwritable 0",
+        &format!("state_topic_unwritable {value}"),
+    )
+}
+
 /// Reads the text of `/metrics`.
 fn parse(text: &str) -> Scrape {
     let lines = text.lines().filter(|line| !line.starts_with('#'));
@@ -212,6 +223,7 @@ fn faults() -> Vec<(
             |m| m.config_last_reload_successful.set(0),
             None,
         ),
+        (UNWRITABLE, |_| {}, None),
         (
             "TruemirrorStateNotLoaded",
             |m| m.show_state_partitions(50, 49),
@@ -281,7 +293,7 @@ fn every_alert_fires_on_its_fault_and_no_other_does() {
         let metrics = healthy();
         let before = exposed(&metrics);
         fault(&metrics);
-        let after = exposed(&metrics);
+        let after = exposed_with(&metrics, alert);
         let (by, label) = place.map_or_else(Default::default, |(name, value)| {
             (format!(", {name}"), format!(", {name}=\"{value}\""))
         });

@@ -1,0 +1,63 @@
+//! Reports a state topic that takes no writes: in the log, in a metric and on the status page. Must not find the cause: `coordinator` does.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep};
+use tracing::{debug, error, info};
+
+use crate::coordinator::{Handle, Unwritable};
+use crate::kafka::cluster::Cluster;
+use crate::metrics::Metrics;
+
+const CHECK_PAUSE: Duration = Duration::from_secs(10);
+
+/// A state partition is ready after its first write. A longer wait counts as a refusal, also without a known cause.
+const READY_LIMIT: Duration = Duration::from_secs(60);
+
+pub(super) struct StateWatch {
+    pub(super) cluster: Cluster,
+    pub(super) topic: Arc<str>,
+    pub(super) request_timeout: Duration,
+    pub(super) states: Handle,
+    pub(super) metrics: Metrics,
+    /// Takes the error with its remedy.
+    pub(super) shown: watch::Sender<Option<String>>,
+}
+
+impl StateWatch {
+    /// Runs until it is dropped.
+    pub(super) async fn run(self) {
+        let (topic, mut ready_at, mut had_cause) = (&self.topic, Instant::now(), false);
+        loop {
+            sleep(CHECK_PAUSE).await;
+            let found = Unwritable::find(&self.cluster, topic, self.request_timeout).await;
+            if self.states.is_ready() || found.is_err() {
+                ready_at = Instant::now();
+            }
+            // An election is over before the second check.
+            let is_repeated = std::mem::replace(&mut had_cause, matches!(found, Ok(Some(_))));
+            match found {
+                Err(error) => debug!(%topic, error, "the state topic is checked later"),
+                Ok(Some(_)) if !is_repeated => {}
+                Ok(Some(cause)) => self.show(Some(format!("{}; {}", cause.words(topic), cause.remedy(&self.cluster, topic)))),
+                Ok(None) => self.show((ready_at.elapsed() > READY_LIMIT).then(|| format!(
+                    "truemirror cannot load or write the state topic {topic}, so a stop or a switch would fail; its log has the cause"
+                ))),
+            }
+        }
+    }
+
+    fn show(&self, error: Option<String>) {
+        self.metrics
+            .state_topic_unwritable
+            .set(error.is_some().into());
+        if self.shown.send_replace(error.clone()) != error {
+            match error {
+                Some(error) => error!("{error}"),
+                None => info!(topic = %self.topic, "the state topic takes writes again"),
+            }
+        }
+    }
+}

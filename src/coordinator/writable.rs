@@ -1,0 +1,157 @@
+//! Finds out whether the state topic takes writes. A copy needs no write for days, and a stop needs writes at once. Must not write.
+
+use std::slice::from_ref;
+use std::sync::Arc;
+use std::time::Duration;
+
+use crate::domain::error_chain::chain;
+use crate::domain::topics::desired::Values;
+use crate::kafka::admin::{describe_configs, effective};
+use crate::kafka::cluster::{Cluster, Lane, TopicMetadata, Topics};
+use crate::kafka::permissions::{WRITE, allowed, lacks};
+use crate::wire::api::fetch::FetchRequest;
+use crate::wire::error_code::ErrorCode;
+
+/// A smaller `max.message.bytes` does not take the states of a few topics.
+const SMALLEST_BATCH_BYTES: usize = 16 * 1024;
+
+/// Why the destination refuses writes to the state topic.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum Unwritable {
+    #[error("the brokers reserve the name for an internal topic")]
+    Internal,
+    #[error("truemirror lacks the right Write")]
+    Denied,
+    #[error("partition {0} has no leader")]
+    NoLeader(i32),
+    #[error("partition {0} has fewer replicas in sync than min.insync.replicas")]
+    FewReplicas(i32),
+    #[error("max.message.bytes is too small for the states of a stop")]
+    SmallBatches,
+}
+
+impl Unwritable {
+    /// `caps_minimum`: the brokers demand no more replicas in sync than a partition has.
+    fn of(
+        topic: &TopicMetadata,
+        rights: Option<i32>,
+        configs: &Values,
+        caps_minimum: bool,
+    ) -> Option<Self> {
+        let number = |key: &str| configs.get(key)?.parse::<usize>().ok();
+        if topic.is_internal {
+            return Some(Self::Internal);
+        }
+        if topic.error == ErrorCode::TOPIC_AUTHORIZATION_FAILED
+            || rights.is_some_and(|rights| lacks(rights, WRITE))
+        {
+            return Some(Self::Denied);
+        }
+        if number("max.message.bytes").is_some_and(|bytes| bytes < SMALLEST_BATCH_BYTES) {
+            return Some(Self::SmallBatches);
+        }
+
+        let needed = number("min.insync.replicas").unwrap_or(1);
+        topic
+            .partitions
+            .iter()
+            .find_map(|(index, one)| match one.leader {
+                None => Some(Self::NoLeader(*index)),
+                Some(_) if caps_minimum && one.isr.len() >= one.replicas.len() => None,
+                Some(_) => (one.isr.len() < needed).then_some(Self::FewReplicas(*index)),
+            })
+    }
+
+    /// Reads the metadata, the rights and the configs of the topic. The error is a message: the destination has not responded.
+    pub(crate) async fn find(
+        cluster: &Cluster,
+        name: &Arc<str>,
+        timeout: Duration,
+    ) -> Result<Option<Self>, String> {
+        let metadata = cluster
+            .refresh(Topics::Named(vec![Arc::clone(name)]))
+            .await
+            .map_err(|error| chain(&error).to_string())?;
+        let connection = cluster
+            .any(Lane::Control)
+            .await
+            .map_err(|error| chain(&error).to_string())?;
+        let names = from_ref(name);
+        // Brokers do not report their version. Kafka 3.7 has brought this rule, and version 16 of Fetch.
+        let caps_minimum = connection.offers::<FetchRequest>(16);
+        let read = tokio::try_join!(
+            allowed(&connection, names, timeout),
+            describe_configs(&connection, names, timeout)
+        );
+        let (rights, described) = read.map_err(|error| chain(&error).to_string())?;
+        let configs = described
+            .into_iter()
+            .find_map(|(_, configs)| configs.ok())
+            .unwrap_or_default();
+        Ok(metadata.topics.get(name).and_then(|topic| {
+            Self::of(
+                topic,
+                rights.get(name).copied(),
+                &effective(&configs),
+                caps_minimum,
+            )
+        }))
+    }
+
+    pub(crate) fn words(&self, name: &str) -> String {
+        format!(
+            "truemirror cannot write to the state topic {name}, so a stop or a switch would fail: {self}"
+        )
+    }
+
+    pub(crate) fn remedy(&self, cluster: &Cluster, name: &str) -> String {
+        let tools = cluster.tools();
+        match self {
+            Self::Internal => "choose another state.topic, and take the states along with truemirror move-states: docs/operations.md#move-the-states".to_owned(),
+            Self::Denied => tools.remedy(&["Write"], &["--topic", name]),
+            Self::NoLeader(_) | Self::FewReplicas(_) => format!("bring the brokers of this partition back, or lower min.insync.replicas: {}", tools.describe_topic(name)),
+            Self::SmallBatches => format!("{} --alter --entity-type topics --entity-name {name} --add-config max.message.bytes=1048588", tools.command("kafka-configs.sh")),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::domain::types::{BrokerId, LeaderEpoch, TopicId};
+    use crate::kafka::cluster::PartitionMetadata;
+
+    #[test]
+    fn each_cause_of_a_refused_write_is_found() {
+        use Unwritable::{Denied, FewReplicas, Internal, NoLeader, SmallBatches};
+        for (is_internal, rights, in_sync, bytes, wanted) in [
+            (false, -1, 2, "1048588", None),
+            (true, -1, 2, "1048588", Some(Internal)),
+            (false, 0, 2, "1048588", Some(Denied)),
+            (false, -1, 0, "1048588", Some(NoLeader(4))),
+            (false, -1, 1, "1048588", Some(FewReplicas(4))),
+            (false, -1, 2, "100", Some(SmallBatches)),
+        ] {
+            let isr: Vec<_> = (1..=in_sync).map(BrokerId).collect();
+            let partition = PartitionMetadata {
+                leader: isr.first().copied(),
+                leader_epoch: LeaderEpoch(0),
+                replicas: (1..=3).map(BrokerId).collect(),
+                isr,
+                error: ErrorCode::NONE,
+            };
+            let topic = TopicMetadata {
+                topic_id: TopicId::default(),
+                is_internal,
+                error: ErrorCode::NONE,
+                partitions: [(4, partition)].into(),
+            };
+            let configs = [("min.insync.replicas", "2"), ("max.message.bytes", bytes)]
+                .map(|(key, value)| (key.into(), value.into()));
+            assert_eq!(
+                Unwritable::of(&topic, Some(rights), &configs.into(), true),
+                wanted
+            );
+        }
+    }
+}
