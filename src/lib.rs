@@ -68,8 +68,10 @@
 //! | Holes of a compacted topic are filled in bulk | `domain/partition/bulk.rs` decides, `scans.rs` beside it waits for the cleaners; `mirror/partition/bulk.rs` writes the stages, `mirror/bulk` sends the requests; `wire/fillers.rs` makes the bytes, on a worker (`mirror/bulk/encoder.rs`) |
 //! | The topic configs of a bulk fill | `domain/topics/cleaning.rs`; `sync/fill_configs.rs` sets them, `kafka/cleaner.rs` observes the brokers |
 //! | A partition leaves out offsets in a turn as a broker | `mirror/turns` gathers the partitions, `feed.rs` reads the source, `chunks.rs` makes the bytes; `mirror/partition/turn.rs` holds the partition still; `domain/partition/turn_failures.rs` pauses its turns |
+//! | A topic of a share group is not joined | `mirror/share_groups.rs` |
+//! | The state topic takes no writes | `coordinator/writable.rs` finds the cause, `app/state_watch.rs` reports it; `move_states.rs` is the command |
 //! | A topic is created | `sync/topics/create.rs` |
-//! | A group offset is committed | `sync/groups/commit.rs`; `sync/groups/inherited.rs` moves groups back after a truncation |
+//! | A group offset is committed | `sync/groups/commit.rs`; `sync/groups/inherited.rs` moves groups back after a truncation, `invalid_commits.rs` beside it to the log start at a stop |
 //! | The commits at the destination that are truemirror's own | `domain/groups/own_commits.rs` |
 //! | The rights that a configuration needs | `cli/check/grants/needed.rs`; `kafka/tools.rs` writes the commands of Kafka's tools |
 //! | A new SASL login | `kafka/login`; its messages go into `wire/sasl`, its keys into `config/security.rs` |
@@ -139,6 +141,7 @@
 //! | undecided | offsets behind the last stable offset |
 //! | lag | offsets from the destination's high watermark to the source's last stable offset |
 //! | backlog | records of a partition that did not fit into the response to a long poll |
+//! | horizon | the latest time that a segment with the fillers of a bulk fill may have |
 //! | resume | to ask the destination's leader where a partition stands |
 //! | alignment | the comparison of both logs before the first append |
 //! | lease | the right to decide: two thirds of the session timeout, from the sending of the last heartbeat that was answered well |
@@ -203,7 +206,7 @@
 //! | clap | the command line | lexopt: help by hand |
 //! | comfy-table | tables of `check` and `verify` | tabled: more derive than needed |
 //! | crc32c | checksums of batches, in hardware, 30 GB/s | crc-fast: twice that, for what is never the bottleneck; crc: 0.6 GB/s |
-//! | flate2, lz4, lz4_flex, snap, zstd | records of batches that `verify` and alignment compare, and of those that are encoded anew, always through a bound; flate2 with zlib-rs; lz4 (C) encodes, and decodes the small batches that are joined | ruzstd: a seventh of the speed; miniz_oxide: slower |
+//! | flate2, lz4, lz4_flex, snap, zstd | records of batches that `verify` and alignment compare, and of batches that are encoded again, always through a bound; flate2 with zlib-rs; lz4 (C) encodes, and decodes the small batches that are joined | ruzstd: a seventh of the speed; miniz_oxide: slower |
 //! | futures | `FuturesUnordered` as the event loop's list of waits | tokio's JoinSet: a task for each request |
 //! | http-body-util, hyper, hyper-util | a few paths over HTTP/1.1 | axum: 16 crates more for them |
 //! | indexmap, rustc-hash | tables of partitions that are read whole several times a second | `HashMap`: a cache miss for each partition |

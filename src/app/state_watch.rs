@@ -11,7 +11,9 @@ use crate::coordinator::{Handle, Unwritable};
 use crate::kafka::cluster::Cluster;
 use crate::metrics::Metrics;
 
-const CHECK_PAUSE: Duration = Duration::from_secs(10);
+/// The pause between two checks while a fault is in sight, and otherwise.
+const CHECK_PAUSE: Duration = Duration::from_secs(5);
+const IDLE_PAUSE: Duration = Duration::from_secs(60);
 
 /// A state partition is ready after its first write. A longer wait counts as a refusal, also without a known cause.
 const READY_LIMIT: Duration = Duration::from_secs(60);
@@ -29,17 +31,24 @@ pub(super) struct StateWatch {
 impl StateWatch {
     /// Runs until it is dropped.
     pub(super) async fn run(self) {
-        let (topic, mut ready_at, mut had_cause) = (&self.topic, Instant::now(), false);
+        let (topic, mut had_cause) = (&self.topic, false);
+        let (mut ready_at, mut checked_at) = (Instant::now(), Instant::now());
         loop {
             sleep(CHECK_PAUSE).await;
-            let found = Unwritable::find(&self.cluster, topic, self.request_timeout).await;
-            if self.states.is_ready() || found.is_err() {
+            if self.states.is_ready() {
                 ready_at = Instant::now();
+                if !had_cause && self.shown.borrow().is_none() && checked_at.elapsed() < IDLE_PAUSE
+                {
+                    continue;
+                }
             }
+            let found = Unwritable::find(&self.cluster, topic, self.request_timeout).await;
+            checked_at = Instant::now();
             // An election is over before the second check.
             let is_repeated = std::mem::replace(&mut had_cause, matches!(found, Ok(Some(_))));
             match found {
-                Err(error) => debug!(%topic, error, "the state topic is checked later"),
+                // A silent destination has its own alert.
+Err(error) => { ready_at = checked_at; debug!(%topic, error, "the state topic is checked later"); }
                 Ok(Some(_)) if !is_repeated => {}
                 Ok(Some(cause)) => self.show(Some(format!("{}; {}", cause.words(topic), cause.remedy(&self.cluster, topic)))),
                 Ok(None) => self.show((ready_at.elapsed() > READY_LIMIT).then(|| format!(

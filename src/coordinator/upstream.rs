@@ -123,8 +123,11 @@ impl Upstream {
             let Some(topic) = model.topic(mirror, &name.topic) else {
                 return false;
             };
-            let value = model
-                .partition(&MirrorPartition::new(mirror, &name.topic, name.partition))
+            // The source can have partitions that the mirror never begins.
+            let state_of =
+                |index| model.partition(&MirrorPartition::new(mirror, &name.topic, index));
+            let value = state_of(name.partition)
+                .or_else(|| state_of(0))
                 .unwrap_or_default();
             let begins = topic.desired == DesiredState::Mirroring
                 && !topic.restored_configs.is_empty()

@@ -489,8 +489,7 @@ impl Mirror {
             }
             Response::Readers(found) => self.gaps.groups_read(&found, partitions, effects),
             Response::ShareGroups(search) => {
-                let pause = search.pause(cx.parts.config.metadata_refresh_interval);
-                effects.wake_in(pause, Timer::ShareGroups(search.side));
+                effects.wake_in(search.pause(), Timer::ShareGroups(search.side));
                 cx.shared_topics.add(search, &cx.name);
             }
             Response::OwnEnd(key, end, found) => {

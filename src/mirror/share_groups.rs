@@ -15,6 +15,9 @@ use crate::kafka::cluster::{Cluster, Lane, Side};
 use crate::kafka::group_offsets::{GroupCallError, list_groups};
 use crate::kafka::share_offsets::{knows_share_groups, shared_topics};
 
+/// The pause between two searches.
+const SEARCH_PAUSE: Duration = Duration::from_secs(60);
+
 /// The pause after a search that a broker has not responded to.
 const RETRY_PAUSE: Duration = Duration::from_secs(2);
 
@@ -29,8 +32,12 @@ pub(crate) struct Search {
 
 impl Search {
     /// The time until the next search.
-    pub(super) fn pause(&self, usual: Duration) -> Duration {
-        if self.is_complete { usual } else { RETRY_PAUSE }
+    pub(super) fn pause(&self) -> Duration {
+        if self.is_complete {
+            SEARCH_PAUSE
+        } else {
+            RETRY_PAUSE
+        }
     }
 }
 

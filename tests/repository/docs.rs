@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use clap::{Command, CommandFactory, Parser};
+use clap::{Command, CommandFactory};
 use regex::Regex;
 use truemirror::cli::Cli;
 use truemirror::config::{Config, Security};
@@ -230,7 +230,7 @@ fn every_command_is_one_that_the_program_takes() {
                 }
                 if words.first().is_some_and(|first| first == "truemirror") {
                     seen += 1;
-                    let parsed = Cli::try_parse_from(&words);
+                    let parsed = program.clone().try_get_matches_from(&words);
                     faults.extend(parsed.err().map(|error| format!("{name}: {error}")));
                 }
             }

@@ -59,6 +59,9 @@ impl TopicCommand<'_> {
             return self.wait_for(wait, resolved.left_out).await;
         }
         let all_accepted = self.print(&outcome)?;
+        if let Some(message) = epochs::unconfirmed(&outcome.topics).filter(|_| self.raise_epochs) {
+            return write(host::stderr(), &message).map(|()| false);
+        }
         if !self.dry_run
             && outcome
                 .topics
@@ -69,9 +72,6 @@ impl TopicCommand<'_> {
                 write(host::stderr(), DEAD_SOURCE)?;
             }
             write(host::stderr(), &format!("{RESTART}\n{UNCOPIED_GROUPS}\n"))?;
-        }
-        if let Some(message) = epochs::unconfirmed(&outcome.topics).filter(|_| self.raise_epochs) {
-            return write(host::stderr(), &message).map(|()| false);
         }
         let mut stopped = resolved.left_out;
         for topic in outcome.topics {

@@ -39,6 +39,7 @@ const SLOW_FILLS = [
     remedy: 'repair the cleaner of that broker. Or set `method = "control-records"` and mirror the topic again. Records are still copied',
     isBad: true,
   },
+  { words: "is not in sync and can have fillers", remedy: "start that broker, or move its replica. Records are still copied" },
   { words: "cannot remove the empty records of a gap", remedy: "grant `Delete` on the topic. The stop then goes on by itself", isBad: true },
   {
     words: "cannot lead the partition as a broker",

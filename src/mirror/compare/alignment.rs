@@ -136,7 +136,7 @@ fn cause_to_wait(partition: &Partition, cx: &Context) -> Option<String> {
         .upstream
         .filling(partition.name(), partition.source_topic_id())?;
     Some(format!(
-        "mirror {mirror} copies into the source, and the partition is not MIRRORING there yet"
+        "mirror {mirror} copies into the source, and the partition is not MIRRORING there yet; wait, or stop that mirror"
     ))
 }
 

@@ -46,10 +46,6 @@ impl Partition {
         self.queue.holes_up_to(end.unwrap_or(0))
     }
 
-    pub(crate) fn source_end_listed(&mut self, end: i64) {
-        self.listed_source_end = end;
-    }
-
     /// `may_bulk` is true. A caller that knows of an obstacle overrides it.
     pub(crate) fn means(&self, cx: &Context) -> Means {
         let fill = cx.parts.config.fill;

@@ -250,6 +250,10 @@ impl Partition {
         self.source_ends_at
     }
 
+    pub(crate) fn source_end_listed(&mut self, end: i64) {
+        self.listed_source_end = end;
+    }
+
     pub(crate) fn gap(&self) -> &Gap {
         &self.gap
     }

@@ -53,7 +53,10 @@ pub(super) async fn repair(
     let mut commits: BTreeMap<Arc<str>, Offsets> = BTreeMap::new();
     for (group, found) in &here {
         let mut moved = Offsets::new();
-        for name in read.remove(group).unwrap_or_default() {
+        // The record of a group can outlive its offsets.
+        let topics: BTreeSet<_> = found.offsets.keys().map(|name| &name.topic).collect();
+        let names = read.remove(group).unwrap_or_default().into_iter();
+        for name in names.filter(|name| topics.contains(&name.topic)) {
             let offset = found.offsets.get(name).map(|commit| commit.offset);
             match logs.get(name).map(|log| *log.start()) {
                 None => stats.failed(format!("the destination gives no start of {name}"), true),

@@ -202,6 +202,14 @@ async fn assert_quiet(
     }
     let (begin, used) = (Instant::now(), cpu_time(pid).unwrap());
     tokio::time::sleep(scaled(Duration::from_secs(10), Duration::from_secs(60))).await;
+    // A few requests come once a minute, so a short time can have more than its share of them.
+    let is_above = || {
+        destination.proxy().all_requests().values().sum::<u64>() as f64
+            > 3.98 * begin.elapsed().as_secs_f64()
+    };
+    while is_above() && begin.elapsed() < Duration::from_secs(120) {
+        tokio::time::sleep(Duration::from_secs(1)).await;
+    }
     let (took, used) = (begin.elapsed(), cpu_time(pid).unwrap() - used);
     for proxy in &proxies {
         let counts = proxy.all_requests();
