@@ -1,14 +1,14 @@
 //! The status page of real processes. `tests/without_brokers` has the other tests of the page.
 
-use crate::support::browser::{commands, document, text};
-use crate::support::daemon::Daemon;
-use crate::support::kafka::unique;
+use crate::support::browser::{commands, document, shown, text};
+use crate::support::daemon::{Daemon, state_topic};
+use crate::support::kafka::{ConfigOf, shared_pair, unique};
 use crate::support::pairs::proxied_pair;
 use crate::support::poll_until;
 use crate::support::producer::TestRecord;
 use crate::support::proxy::Mode;
 use crate::support::status::{wait_failed, wait_mirrored};
-use crate::support::steps::{produce, start};
+use crate::support::steps::{produce, restart, start};
 
 /// Opens the page until its first line begins with `headline`, and it has `words` somewhere.
 async fn shows(daemon: &mut Daemon, headline: &str, words: &str) -> String {
@@ -157,4 +157,24 @@ mod long {
         let page = shows(&mut one, WELL, "Process other is missing").await;
         assert_eq!(text(&page, "headline"), WELL);
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_state_topic_that_takes_no_writes_is_a_task() {
+    let ((source, destination), topic) = (shared_pair().await, unique("unwritable"));
+    source.create_topic(&topic, 1, 1, &[]).await;
+    let mut daemon = start(source, destination, &[&topic]);
+    wait_mirrored(&mut daemon, &topic, 0).await;
+    destination
+        .alter_config(
+            &ConfigOf::Topic(state_topic(&[&topic])),
+            &[("max.message.bytes", Some("20"))],
+        )
+        .await;
+    restart(&mut daemon).await;
+    daemon
+        .wait_logged(&["ERROR", "cannot write to the state topic"])
+        .await;
+    let page = shown(&document(&format!("http://{}/", daemon.http_addr().await)).await);
+    assert!(page.contains("a stop or a switch would fail"), "{page}");
 }

@@ -1,6 +1,7 @@
 //! Several processes at one destination, and reloads of their configuration.
 
 mod deployments;
+mod lost_session;
 mod membership;
 mod random_faults;
 mod reload;

@@ -15,7 +15,7 @@ use crate::support::proxy::{Action, Rule};
 use crate::support::raw::{FETCH, on_fetch_answer};
 use crate::support::status::{is_in, wait_mirrored};
 use crate::support::steps::{
-    arrives, end, produce, reconfigure, start, stop_and_time, trim, wait_in,
+    arrives, end, produce, reconfigure, restart, start, stop_and_time, trim, wait_in,
 };
 
 #[tokio::test]
@@ -141,6 +141,10 @@ async fn a_state_topic_that_takes_no_writes_is_named_and_its_states_move_to_anot
             &ConfigOf::Topic(old.clone()),
             &[("max.message.bytes", Some("20"))],
         )
+        .await;
+    restart(&mut daemon).await;
+    daemon
+        .wait_metric("truemirror_group_members", &[], 1.0)
         .await;
     let moving = async || offline("move-states", &file, &["--to", &new]).await;
     let (code, printed) = moving().await;

@@ -35,7 +35,7 @@ async fn a_log_jumps_over_a_gap() {
     assert_goes_on(&turn, &mut daemon, &[&topic]).await;
 }
 
-/// The log ends with a hole, which gets a batch without records.
+/// The log ends with a hole, whose last offset gets a control record. kafka-go would misread an empty batch.
 #[tokio::test(flavor = "multi_thread")]
 async fn markers_and_aborted_records_stay_holes() {
     let turn = old_pair().await;
@@ -65,7 +65,9 @@ async fn markers_and_aborted_records_stay_holes() {
     arrives(source, destination, &[&topic]).await;
     wait_given_back(destination, &topic).await;
     let copy = batches_of_replica(destination, 1, &topic, 0);
-    for batch in &copy {
+    let (last, others) = copy.split_last().unwrap();
+    assert_eq!((last.control, last.base_offset, last.count), (true, 23, 1));
+    for batch in others {
         assert!(!batch.control && !batch.transactional, "{batch:?}");
     }
     assert_eq!(visible(&copy), 9);

@@ -13,7 +13,7 @@ use crate::support::HANG;
 use crate::support::checker::read_all;
 use crate::support::ends::look;
 use crate::support::groups::member;
-use crate::support::kafka::{CONTROLLER_ID, ConfigOf};
+use crate::support::kafka::{CONTROLLER_ID, ConfigOf, shared_pair};
 use crate::support::status::{reason, scaled, seed};
 use crate::support::steps::{end_of, reconfigure, stop_and_time, wait_config};
 
@@ -108,8 +108,14 @@ async fn kills_during_bulk_fills_lose_nothing_and_show_no_filler() {
 async fn a_stop_in_a_bulk_fill_leaves_no_filler() {
     let turn = three_destinations().await;
     let (source, destination) = (turn.source, turn.destination);
-    // The stop comes long before the end of this log.
-    let (topic, log) = (unique("old-stopped"), OldLog::changelog(100_000));
+    // The stop comes long before the end of this log, and mostly in the middle of a hole.
+    let (topic, log) = (
+        unique("old-stopped"),
+        OldLog {
+            stride: 1_000_000,
+            ..OldLog::changelog(100)
+        },
+    );
     source.create_topic(&topic, 1, 1, COMPACTED).await;
     age(source, &[(&topic, log)]).await;
     let mut daemon = start(source, destination, &[&topic], "append");
@@ -118,8 +124,10 @@ async fn a_stop_in_a_bulk_fill_leaves_no_filler() {
     wait_begun(destination, &[&topic]).await;
     stop_and_time(&mut daemon, &topic, 1).await;
 
-    // The last offset has the control record of the stop.
-    let copied = end_of(destination, &topic).await - 1;
+    // The last two offsets have the control records of the stop.
+    let copied = end_of(destination, &topic).await - 2;
+    let batches = replicas(destination, &topic, 0, 0).concat();
+    assert_eq!(batches.iter().find(|batch| batch.count == 0), None);
     assert!(copied < log.end(), "the stop came after the copy");
     let part = OldLog {
         records: (copied + log.stride - 1) / log.stride,
@@ -179,8 +187,8 @@ async fn a_gap_gets_control_records_until_its_reader_leaves() {
     assert_verified(&daemon).await;
 }
 
-/// Kills truemirror and broker 3 while truemirror leads a partition of the brokers 2 and 3, and starts truemirror again.
-async fn lose_a_broker_in_a_turn(turn: &Turn, topic: &str) -> Daemon {
+/// Kills truemirror and stops broker 3 while truemirror leads a partition of these `brokers`, and starts truemirror again.
+async fn lose_a_broker_in_a_turn(turn: &Turn, topic: &str, brokers: &[i32]) -> Daemon {
     let (source, destination) = (turn.source, turn.destination);
     source.create_topic(topic, 1, 1, COMPACTED).await;
     let log = OldLog {
@@ -190,7 +198,7 @@ async fn lose_a_broker_in_a_turn(turn: &Turn, topic: &str) -> Daemon {
     age(source, &[(topic, log)]).await;
     let configs = [("cleanup.policy", "compact"), ("min.insync.replicas", "1")];
     destination.create_topic(topic, 1, 2, &configs).await;
-    destination.reassign(topic, 0, &[2, 3]).await;
+    destination.reassign(topic, 0, brokers).await;
     let limit = "max_bytes_per_second = \"4KiB\"\npartition_max_bytes = \"4KiB\"\n";
     let slow = format!("[mirror.fetch]\n{limit}");
     let mut daemon = start_with(source, destination, &[topic], "takeover", &slow);
@@ -204,7 +212,8 @@ async fn lose_a_broker_in_a_turn(turn: &Turn, topic: &str) -> Daemon {
     })
     .await;
     daemon.kill();
-    destination.kill(3);
+    // This broker leaves the ISR at once, and truemirror at the end of its session.
+    destination.stop(3).await;
     reconfigure(&daemon, limit, "");
     daemon.start_again();
     daemon
@@ -214,7 +223,7 @@ async fn lose_a_broker_in_a_turn(turn: &Turn, topic: &str) -> Daemon {
 async fn a_broker_that_died_in_a_turn_halts_no_copy_and_is_not_elected() {
     let (turn, topic) = (three_destinations().await, unique("old-stale"));
     let destination = turn.destination;
-    let mut daemon = lose_a_broker_in_a_turn(&turn, &topic).await;
+    let mut daemon = lose_a_broker_in_a_turn(&turn, &topic, &[2, 3]).await;
     arrives(turn.source, destination, &[&topic]).await;
     stop_and_time(&mut daemon, &topic, 1).await;
     produce(
@@ -235,4 +244,55 @@ async fn a_broker_that_died_in_a_turn_halts_no_copy_and_is_not_elected() {
     wait_given_back(destination, &topic).await;
     assert_eq!(end_of(destination, &topic).await, acknowledged);
     assert_eq!(daemon.log_lines_with(&["unclean"]), [""; 0]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_broker_that_stays_down_halts_neither_a_bulk_fill_nor_its_stop() {
+    let turn = three_destinations().await;
+    let (source, destination) = (turn.source, turn.destination);
+    let (topic, log) = (unique("old-absent"), OldLog::changelog(5_000));
+    source.create_topic(&topic, 1, 1, COMPACTED).await;
+    age(source, &[(&topic, log)]).await;
+    let mut daemon = start(source, destination, &[&topic], "append");
+    wait_begun(destination, &[&topic]).await;
+    destination.kill(3);
+    daemon
+        .wait_until("the reason", |status| {
+            reason(status, &topic, 0).contains("waits for broker 3")
+        })
+        .await;
+    produce(source, &topic, 0, &[TestRecord::new("new", "value")]).await;
+    arrives(source, destination, &[&topic]).await;
+    stop_and_time(&mut daemon, &topic, 1).await;
+    daemon
+        .wait_logged(&["WARN", "ends without this broker"])
+        .await;
+    destination.start_all();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_partition_that_had_only_truemirror_in_sync_gets_a_leader() {
+    let (turn, topic) = (three_destinations().await, unique("old-alone"));
+    let daemon = lose_a_broker_in_a_turn(&turn, &topic, &[3]).await;
+    turn.destination.start_again(3);
+    wait_given_back(turn.destination, &topic).await;
+    arrives(turn.source, turn.destination, &[&topic]).await;
+    daemon
+        .wait_logged(&["WARN", "requests an unclean election"])
+        .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_mirror_that_reads_a_copy_waits_for_its_bulk_fill() {
+    let (turn, (_, third)) = (old_pair().await, shared_pair().await);
+    let (topic, log) = (unique("old-chain"), OldLog::changelog(3_000));
+    turn.source.create_topic(&topic, 1, 1, COMPACTED).await;
+    age(turn.source, &[(&topic, log)]).await;
+    let _first = start(turn.source, turn.destination, &[&topic], "append");
+    wait_begun(turn.destination, &[&topic]).await;
+    let mut second = start(turn.destination, third, &[&topic], "append");
+    wait_mirroring(&mut [&mut second], 1).await;
+    assert_no_filler(third, &topic, 1, log);
+    arrives(turn.source, third, &[&topic]).await;
+    assert_verified(&second).await;
 }

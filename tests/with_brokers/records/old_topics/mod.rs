@@ -4,6 +4,7 @@
 mod appended;
 mod led;
 mod long;
+mod times;
 
 use crate::failback::takeover::{US, table};
 use crate::support::aged::{OldLog, age, time_of};

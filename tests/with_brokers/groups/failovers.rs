@@ -1,0 +1,71 @@
+//! Groups that would apply `auto.offset.reset` after a failover.
+
+use crate::support::daemon::{Daemon, config};
+use crate::support::groups::{commit, wait_offset};
+use crate::support::kafka::{shared_pair, unique};
+use crate::support::operate::{done, operate, text};
+use crate::support::producer::records;
+use crate::support::status::wait_mirrored;
+use crate::support::steps::{arrives, end, produce, restart_without_source, trim};
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_stop_without_a_source_moves_a_group_to_the_start_of_the_log() {
+    let ((source, destination), topic) = (shared_pair().await, unique("overtaken"));
+    source.create_topic(&topic, 1, 1, &[]).await;
+    produce(source, &topic, 0, &records(1, 20)).await;
+    commit(source, &topic, &[(&topic, 0, 5)], "").await;
+    let groups = format!("[mirror.groups]\ninclude = [{topic:?}]\ninterval = \"500ms\"");
+    let mut daemon = Daemon::start(&config(
+        &source.bootstrap(),
+        &destination.bootstrap(),
+        &[&topic],
+        &groups,
+    ));
+    wait_offset(destination, &topic, &topic, 5).await;
+    restart_without_source(&mut daemon, source).await;
+    // The start of the copy has followed the source, and the next commit has not.
+    trim(destination, &topic, 10).await;
+
+    let stopped = operate(
+        &mut daemon,
+        &["stop", "--mirror", "test", "--all", "--yes", "--wait"],
+    )
+    .await;
+    let said = text(&stopped.stderr);
+    assert!(
+        stopped.status.success() && said.contains("WARNING: the source does not answer"),
+        "{said}"
+    );
+    daemon.kill();
+    wait_offset(destination, &topic, &topic, 10).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_switch_names_a_gap_and_a_group_that_is_not_copied() {
+    let ((source, destination), topic) = (shared_pair().await, unique("left-out"));
+    source.create_topic(&topic, 1, 1, &[]).await;
+    produce(source, &topic, 0, &records(1, 5)).await;
+    let mut daemon = Daemon::start(&config(
+        &source.bootstrap(),
+        &destination.bootstrap(),
+        &[&topic],
+        "[mirror.groups]\nsync = false",
+    ));
+    arrives(source, destination, &[&topic]).await;
+    end(&mut daemon).await;
+    produce(source, &topic, 0, &records(2, 10)).await;
+    trim(source, &topic, 10).await;
+    commit(source, &topic, &[(&topic, 0, 12)], "").await;
+    daemon.start_again();
+    arrives(source, destination, &[&topic]).await;
+    wait_mirrored(&mut daemon, &topic, 0).await;
+    for flag in ["--dry-run", "--yes"] {
+        let printed = done(&mut daemon, &["switch", "--mirror", "test", "--all", flag]).await;
+        for warning in [
+            format!("WARNING: [mirror.groups] leaves out {topic}"),
+            format!("WARNING: {topic}-0: the source removed records"),
+        ] {
+            assert!(printed.contains(&warning), "{printed}");
+        }
+    }
+}

@@ -1,0 +1,54 @@
+//! A process that has lost its membership forgets its offsets, while its fetch sessions live on.
+
+use kafka_protocol::messages::ListGroupsRequest;
+use serde_json::Value;
+
+use crate::support::daemon::{Daemon, config, state_topic};
+use crate::support::kafka::{shared_pair, unique};
+use crate::support::poll_until;
+use crate::support::process::signal;
+use crate::support::status::partition;
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_idle_partition_learns_its_lag_again() {
+    let ((source, destination), topic) = (shared_pair().await, unique("lost-session"));
+    source.create_topic(&topic, 1, 1, &[]).await;
+    let text = config(&source.bootstrap(), &destination.bootstrap(), &[&topic], "");
+    let mut daemon = Daemon::start(&text.replace("[group]", "[group]\nsession_timeout = \"6s\""));
+    let has_no_lag = |status: &Value| {
+        partition(status, &topic, 0)
+            .is_some_and(|one| one["state"] == "MIRRORING" && one["lag_records"] == 0)
+    };
+    daemon.wait_until("no lag", has_no_lag).await;
+    let begun = |daemon: &Daemon| daemon.log_lines_with(&[": mirroring", &topic]).len();
+    let before = begun(&daemon);
+
+    signal(daemon.pid().unwrap(), "STOP");
+    poll_until("the group has no member", async || {
+        let listed = destination
+            .admin(4, &ListGroupsRequest::default())
+            .await
+            .groups;
+        let group = listed
+            .iter()
+            .find(|one| one.group_id.as_str() == state_topic(&[&topic]));
+        group
+            .is_none_or(|group| group.group_state.as_str() == "Empty")
+            .then_some(())
+            .ok_or_else(|| format!("{group:?}"))
+    })
+    .await;
+    signal(daemon.pid().unwrap(), "CONT");
+    poll_until("the partition begins again", async || {
+        (begun(&daemon) > before)
+            .then_some(())
+            .ok_or_else(String::new)
+    })
+    .await;
+    daemon
+        .wait_until("no lag", |status| {
+            has_no_lag(status)
+                && partition(status, &topic, 0).unwrap()["lag_seconds"].as_f64() < Some(1.0)
+        })
+        .await;
+}

@@ -1,0 +1,137 @@
+//! Applications that rely on the times of records: look-ups behind a prefix and a gap, and `min.compaction.lag.ms`.
+
+use std::ops::Range;
+
+use super::*;
+use crate::support::kafka::{ConfigOf, shared_pair};
+use crate::support::steps::{self, trim};
+
+const SMALL_SEGMENTS: &[(&str, &str)] = &[("segment.bytes", "1048576")];
+
+/// 1,000 of these records fill a segment.
+fn timed(numbers: Range<i64>) -> Vec<TestRecord> {
+    let record = |number| TestRecord {
+        timestamp: Some(time_of(number)),
+        ..TestRecord::new("key", &"v".repeat(1_000))
+    };
+    numbers.map(record).collect()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn times_are_found_behind_a_prefix_and_behind_a_short_gap() {
+    let ((source, destination), topic) = (shared_pair().await, unique("timed"));
+    source.create_topic(&topic, 1, 1, SMALL_SEGMENTS).await;
+    for first in [0, 3_000] {
+        produce(source, &topic, 0, &timed(first..first + 3_000)).await;
+        trim(source, &topic, first + 10).await;
+        let mut daemon = steps::start(source, destination, &[&topic]);
+        arrives(source, destination, &[&topic]).await;
+        for offset in [first + 10, first + 1_500, first + 2_999] {
+            assert_eq!(
+                offset_at(destination, &topic, 0, time_of(offset)).await,
+                offset
+            );
+        }
+        assert_verified(&daemon).await;
+        end(&mut daemon).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn verify_names_the_copies_that_earlier_versions_made() {
+    let (source, destination) = shared_pair().await;
+    let (events, store) = (unique("timed-prefix"), unique("timed-store"));
+    let versions = ["1", "2", "3"].map(|value| TestRecord {
+        timestamp: Some(truemirror::app::wall_clock_ms() - 1_000),
+        ..TestRecord::new("key", value)
+    });
+    let last = [TestRecord {
+        timestamp: Some(truemirror::app::wall_clock_ms()),
+        ..TestRecord::new("last", "")
+    }];
+    for (cluster, prefix_time, lag) in [
+        (source, Some(time_of(0)), "86400000"),
+        (destination, None, "0"),
+    ] {
+        cluster.create_topic(&events, 1, 1, SMALL_SEGMENTS).await;
+        let mut log = timed(0..3_000);
+        log[0].timestamp = prefix_time;
+        produce(cluster, &events, 0, &log[..2]).await;
+        produce(cluster, &events, 0, &log[2..]).await;
+        trim(cluster, &events, 1).await;
+        cluster
+            .create_topic(
+                &store,
+                1,
+                1,
+                &[
+                    COMPACTED[0],
+                    ("segment.ms", "100"),
+                    ("min.compaction.lag.ms", lag),
+                ],
+            )
+            .await;
+        produce(cluster, &store, 0, &versions).await;
+        produce(cluster, &store, 0, &last).await;
+    }
+    poll_until("the cleaner has passed", async || {
+        let first = offset_at(destination, &store, 0, 1).await;
+        (first == 2).then_some(()).ok_or_else(|| first.to_string())
+    })
+    .await;
+    destination
+        .alter_config(
+            &ConfigOf::Topic(store.clone()),
+            &[("min.compaction.lag.ms", Some("86400000"))],
+        )
+        .await;
+    let file = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(
+        &file,
+        config(
+            &source.bootstrap(),
+            &destination.bootstrap(),
+            &[&events, &store],
+            "",
+        ),
+    )
+    .unwrap();
+    let (code, printed) = offline("verify", file.path(), &[]).await;
+    assert_eq!(code, Some(1), "{printed}");
+    for words in [
+        "finds no offset at the copy",
+        "min.compaction.lag.ms guarantees",
+        "mirror the topic again",
+    ] {
+        assert!(printed.contains(words), "{printed}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_bulk_fill_keeps_the_versions_of_the_compaction_lag_and_needs_only_gzip() {
+    let turn = old_pair().await;
+    let (topic, log) = (unique("old-versions"), OldLog::changelog(100));
+    turn.source
+        .create_topic(
+            &topic,
+            1,
+            1,
+            &[COMPACTED[0], ("min.compaction.lag.ms", "86400000")],
+        )
+        .await;
+    age(turn.source, &[(&topic, log)]).await;
+    for version in ["1", "2", "3", "4"] {
+        produce(turn.source, &topic, 0, &[TestRecord::new("rate", version)]).await;
+    }
+    let mut daemon = start(turn.source, turn.destination, &[&topic], "append");
+    wait_mirroring(&mut [&mut daemon], 1).await;
+    arrives(turn.source, turn.destination, &[&topic]).await;
+    let copy = batches_of_replica(turn.destination, 1, &topic, 0);
+    assert_eq!(visible(&copy), log.records + 4);
+    assert_eq!(
+        copy.iter()
+            .find(|batch| batch.control || batch.count == 0 || batch.codec > 1),
+        None
+    );
+    assert_verified(&daemon).await;
+}
