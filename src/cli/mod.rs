@@ -50,7 +50,7 @@ pub mod exit {
     about = "Mirrors topics from one Kafka cluster to another with identical offsets",
     after_help = AFTER_HELP,
     max_term_width = 100,
-    subcommands = [MoveStatesArgs::command().name("move-states").display_order(usize::MAX)]
+    subcommands = [MoveStatesArgs::command().name("move-states").display_order(100)]
 )]
 pub struct Cli {
     /// The command to run.

@@ -45,16 +45,18 @@ impl Missing {
 
     /// Notes that `side` does not have the record.
     pub fn lacks(&mut self, side: Side, record: &Record) {
-        // A compacted topic accepts no records without a key. Such a record is older than the policy, and the cleaner removes it.
-        let Some(key) = &record.key else {
-            return;
-        };
-        let digest = digest(key);
-        if record.value.is_none() {
+        match record.value {
             // The cleaner removed an expired tombstone, and with it the older records of its key.
-            self.of(side).remove(&digest);
-            return;
+            None => self.has(side, record),
+            Some(_) => self.lacks_unexpired(side, record),
         }
+    }
+
+    /// Like [`Self::lacks`], for a record that cannot have expired. Only a later record explains its absence.
+    pub(super) fn lacks_unexpired(&mut self, side: Side, record: &Record) {
+        // A compacted topic accepts no records without a key. Such a record is older than the policy, and the cleaner removes it.
+        let Some(key) = &record.key else { return };
+        let digest = digest(key);
         let known = self.of(side).contains_key(&digest);
         if !known && self.source.len().saturating_add(self.destination.len()) >= self.limit {
             self.overflowed = true;

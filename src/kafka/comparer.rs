@@ -57,6 +57,13 @@ impl Comparer {
         None
     }
 
+    /// Follows [`Self::compare`] for a record that the destination lacks, if it cannot have expired there as a tombstone.
+    pub(crate) fn demand(&mut self, record: &Record) {
+        if let Some(missing) = &mut self.missing {
+            missing.lacks_unexpired(Side::Destination, record);
+        }
+    }
+
     /// Reads later records of `side` until they explain all that it lacks.
     ///
     /// # Errors

@@ -3,6 +3,7 @@
 //! A record in the end lets the cleaner remove the older records of its key. Without the end, the key would have no value. Each broker cleans
 //! its replica at its own times, so all replicas are compared.
 
+use super::guarantees::Guarantees;
 use super::pass::Unread;
 use super::report::LogRange;
 use super::sides::Sides;
@@ -21,6 +22,7 @@ pub(super) struct Beginning<'a> {
     pub(super) source_end: i64,
     /// True to leave out the destination's aborted transactions.
     pub(super) committed: bool,
+    pub(super) guarantees: Guarantees,
 }
 
 impl Beginning<'_> {
@@ -48,6 +50,12 @@ impl Beginning<'_> {
                 let ours = log.at(offset).await.map_err(Unread::destination)?;
                 if comparer.compare(theirs.as_ref(), ours.as_ref()).is_some() {
                     own_from = lower(own_from, Some(offset));
+                }
+                // A record in the end has replaced this tombstone. Consumers that have read the key would miss its deletion.
+                if let (Some(record), None) = (&theirs, &ours)
+                    && self.guarantees.keeps_tombstone(record)
+                {
+                    comparer.demand(record);
                 }
             }
         }

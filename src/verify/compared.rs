@@ -294,7 +294,11 @@ impl Compared {
         while self.of_stop.pop_front_if(|at| *at < offset).is_some() {}
         while self.never_had.pop_front_if(|at| at.end <= offset).is_some() {}
         while self.fillers.pop_front_if(|at| at.end <= offset).is_some() {}
-        self.has_filled_record |= self.fillers.front().is_some_and(|at| at.contains(&offset));
+        let is_filled = self.fillers.front().is_some_and(|at| at.contains(&offset));
+        self.has_filled_record |= is_filled;
+        // Outside of all known rounds, the filler can be the control record of a stop.
+        let may_be_stop =
+            is_filled && offset >= self.shared.below && self.shared.running().is_none();
         // Compaction does not explain the absence of a record that a log never had, for example at the offset of its stop.
         let never_had = self.of_stop.front() == Some(&offset)
             || self
@@ -305,6 +309,7 @@ impl Compared {
             match (source, destination) {
                 (Some(_), Some(_)) => (self.is_proved, self.unmatched) = (true, None),
                 (None, Some((record, producer_id))) => self.note_surplus(record, producer_id),
+                (Some(record), None) if may_be_stop => self.comparer.demand(record),
                 (_, None) => {}
             }
             return None;
@@ -543,5 +548,18 @@ mod tests {
             difference(shared, &[], &[record(0, "a"), record(1, "b")]),
             Some(1)
         );
+    }
+
+    #[test]
+    fn an_unknown_control_record_does_not_stand_for_a_tombstone() {
+        for (at_destination, lacking) in [
+            (control(7, TRUEMIRROR), Some((7, Side::Destination))),
+            (emptied(7), None),
+        ] {
+            let mut compared = Compared::new(true, false, Shared::default());
+            compared.take_destination(at_destination);
+            assert!(compared.take_source(record(7, "a")).is_none());
+            assert_eq!(compared.comparer.lacking(), lacking);
+        }
     }
 }

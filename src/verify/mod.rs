@@ -8,6 +8,7 @@ mod cleaned;
 mod compared;
 mod ends;
 mod foresight;
+mod guarantees;
 mod partition;
 mod pass;
 mod report;
@@ -27,6 +28,7 @@ use tokio::task::{JoinError, JoinSet};
 use tokio::time::Instant;
 
 pub use self::ends::{Ends, read_ends};
+use self::guarantees::Guarantees;
 use self::partition::Job;
 pub use self::report::{Difference, LogRange, Outcome, PartitionReport, VerifyReport};
 pub use self::sample::Sample;
@@ -34,7 +36,6 @@ use self::sides::Sides;
 pub use self::surplus::{BothTopics, NoSurplus, Surplus};
 use crate::domain::error_chain::chain;
 use crate::domain::records::align::Shared;
-use crate::domain::topics::cleaning::compaction_lag_ms;
 use crate::domain::types::{TopicId, TopicPartition};
 use crate::kafka::admin::{AdminError, describe_configs, effective};
 use crate::kafka::cluster::{Cluster, ClusterError, Lane, Metadata, TopicMetadata, Topics};
@@ -207,7 +208,7 @@ pub(crate) async fn verify_with_history(
                     sample: None,
                     shared: history(tp, (source_id, destination_id)),
                     compacted: compacted.contains_key(&tp.topic),
-                    compaction_lag_ms: compacted.get(&tp.topic).copied().unwrap_or(0),
+                    guarantees: compacted.get(&tp.topic).copied().unwrap_or_default(),
                     source_ends,
                     destination_ends,
                 };
@@ -298,13 +299,13 @@ fn both_ends(
     }
 }
 
-/// Topics that at least one cluster compacts, with the `min.compaction.lag.ms` of the copy. A note names each cluster that does not say.
+/// Topics that at least one cluster compacts, with the guarantees of the copy. A note names each cluster that does not say.
 async fn compacted_topics(
     source: &Cluster,
     destination: &Cluster,
     topics: &[Arc<str>],
     options: &VerifyOptions,
-) -> (BTreeMap<Arc<str>, i64>, Vec<String>) {
+) -> (BTreeMap<Arc<str>, Guarantees>, Vec<String>) {
     let mut compacted = BTreeMap::new();
     let mut notes = Vec::new();
     for cluster in [source, destination] {
@@ -327,7 +328,7 @@ async fn add_compacted(
     cluster: &Cluster,
     names: &[Arc<str>],
     options: &VerifyOptions,
-    compacted: &mut BTreeMap<Arc<str>, i64>,
+    compacted: &mut BTreeMap<Arc<str>, Guarantees>,
 ) -> Result<(), String> {
     let connection = cluster.any(Lane::Control).await;
     let connection = connection.map_err(|error| chain(&error).to_string())?;
@@ -340,7 +341,7 @@ async fn add_compacted(
                 let policy = configs.get("cleanup.policy");
                 let policy = policy.and_then(|entry| entry.value.as_deref());
                 if policy.is_some_and(|policy| policy.contains("compact")) {
-                    compacted.insert(topic, compaction_lag_ms(&effective(&configs)));
+                    compacted.insert(topic, Guarantees::of(&effective(&configs)));
                 }
             }
             Err(refusal) => refused = Some(format!("{topic}: {refusal}")),

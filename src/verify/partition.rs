@@ -1,6 +1,7 @@
 //! Compares one partition of two clusters, record by record. Must hold no more than one response and one batch of each side in memory.
 
 use super::ends::Ends;
+use super::guarantees::Guarantees;
 use super::pass::{Counted, MISSING, Pass, SURPLUS, Unread};
 use super::report::{Difference, LogRange, Outcome, PartitionReport};
 use super::sides::{Sides, both_ends, ends_of};
@@ -23,8 +24,7 @@ pub(super) struct Job {
     pub(super) sample: Option<LogRange>,
     pub(super) shared: Shared,
     pub(super) compacted: bool,
-    /// `min.compaction.lag.ms` of the copy; 0 if it is not checked.
-    pub(super) compaction_lag_ms: i64,
+    pub(super) guarantees: Guarantees,
     pub(super) source_ends: Ends,
     pub(super) destination_ends: Ends,
 }
@@ -175,8 +175,7 @@ impl Job {
         // Aborted records of the destination's own clients are no difference. A committed read ends at an open transaction.
         let committed = plan.range.start < self.shared.written_by_clients_below()
             && self.destination_ends.last_stable >= plan.range.end;
-        let mut pass =
-            Pass::new(sides, plan.range, committed).with_compaction_lag(self.compaction_lag_ms);
+        let mut pass = Pass::new(sides, plan.range, committed).with_guarantees(self.guarantees);
         let difference = pass.run(&mut comparer, counted).await;
         report.records = pass.records;
         report.bytes = pass.source.bytes;
@@ -193,6 +192,7 @@ impl Job {
             },
         });
         let transactional = pass.destination.transactional && !committed;
+        // The braces free the responses of the pass now.
         let Pass { probes, .. } = { pass };
         let lacking = self.lacking(&mut comparer, plan.range.end);
         let mut difference = earlier(difference?, lacking.await?);

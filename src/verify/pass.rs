@@ -3,11 +3,11 @@
 use std::vec;
 
 use super::Progress;
+use super::guarantees::Guarantees;
 use super::report::{Difference, LogRange};
 use super::sides::Sides;
 use super::times::Probes;
 use crate::domain::types::ProducerId;
-use crate::host::wall_clock_ms;
 use crate::kafka::cluster::Side;
 use crate::kafka::comparer::{Comparer, Mismatch};
 use crate::kafka::reader::{ReadError, VisibleReader};
@@ -19,16 +19,6 @@ pub(super) const MISSING: &str = "the record is missing at the destination";
 pub(super) const SURPLUS: &str = "only the destination has a record here";
 const CLEANED_EARLY: &str = "the destination lacks a record that min.compaction.lag.ms guarantees; wait with a failover until this \
     time has passed, or mirror the topic again: docs/failures.md#mirror-a-topic-again";
-
-/// The clock of a broker may be this far ahead.
-const CLOCK_SKEW_MS: i64 = 60_000;
-
-/// True if no cleaner may have removed this record yet.
-fn is_guaranteed(record: &Record, compaction_lag_ms: i64) -> bool {
-    compaction_lag_ms > 0
-        && record.timestamp.saturating_add(compaction_lag_ms)
-            > wall_clock_ms().saturating_add(CLOCK_SKEW_MS)
-}
 
 /// A log that could not be read.
 #[derive(Debug)]
@@ -198,8 +188,7 @@ pub(super) struct Pass {
     start: i64,
     pub(super) records: u64,
     pub(super) probes: Probes,
-    /// `min.compaction.lag.ms` of the copy.
-    compaction_lag_ms: i64,
+    guarantees: Guarantees,
 }
 
 impl Pass {
@@ -212,16 +201,13 @@ impl Pass {
             start: range.start,
             records: 0,
             probes: Probes::new(range),
-            compaction_lag_ms: 0,
+            guarantees: Guarantees::default(),
         }
     }
 
-    /// Demands each record of the source that is younger than `compaction_lag_ms`.
-    pub(super) fn with_compaction_lag(self, compaction_lag_ms: i64) -> Self {
-        Self {
-            compaction_lag_ms,
-            ..self
-        }
+    /// Demands each version that the copy guarantees.
+    pub(super) fn with_guarantees(self, guarantees: Guarantees) -> Self {
+        Self { guarantees, ..self }
     }
 
     /// Compares up to the first difference.
@@ -251,7 +237,7 @@ impl Pass {
                         self.records = self.records.saturating_add(1);
                         self.probes.add(record);
                     }
-                    (Some(record), None) if is_guaranteed(record, self.compaction_lag_ms) => {
+                    (Some(record), None) if self.guarantees.keeps_version(record) => {
                         return Ok(Some(Difference {
                             offset: Some(offset),
                             reason: CLEANED_EARLY.to_owned(),

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use super::guarantees::Guarantees;
 use super::partition::Job;
 use super::report::{LogRange, Outcome, PartitionReport};
 use super::sides::{Sides, both_ends};
@@ -54,7 +55,7 @@ impl Sample {
             sample: Some(self.offsets),
             shared,
             compacted: false,
-            compaction_lag_ms: 0,
+            guarantees: Guarantees::default(),
             source_ends,
             destination_ends,
             sides,

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use super::cleaned::{Beginning, lower};
 use super::compared::never_had_record;
+use super::guarantees::Guarantees;
 use super::pass::Unread;
 use super::report::LogRange;
 use super::sides::{Sides, ends_of};
@@ -92,7 +93,7 @@ impl BothTopics<'_> {
         let sides = self.sides(partition, options);
         let logs = logs(&sides, shared).await?;
         let surplus = match search(&logs).await {
-            Err(error) if error.hole_from.is_some() && is_compacted(&sides).await? => {
+            Err(error) if error.hole_from.is_some() && compaction(&sides).await?.is_some() => {
                 return Box::pin(whole_log_with_hole(logs, error)).await.map(Some);
             }
             found => found?,
@@ -165,7 +166,8 @@ async fn search(logs: &Uncompared<'_>) -> Result<Surplus, NoSurplus> {
     let range = |start, end| LogRange { start, end };
     let first = source.log_start.max(destination.log_start);
     let end = source.last_stable.min(destination.last_stable);
-    let compacted = is_compacted(sides).await?;
+    let guarantees = compaction(sides).await?;
+    let compacted = guarantees.is_some();
     // In a compacted log, no difference shows that a side has lost its tail and got other records.
     let below = match compacted {
         true => logs.copied_end().await?,
@@ -213,8 +215,11 @@ async fn search(logs: &Uncompared<'_>) -> Result<Surplus, NoSurplus> {
             ..counted(sides, whole, source.log_start).await?
         });
     }
-    if compacted && first < surplus.from {
+    if let Some(guarantees) = guarantees
+        && first < surplus.from
+    {
         let beginning = Beginning {
+            guarantees,
             sides,
             replicas: &replicas(sides).await?,
             range: range(first, surplus.from),
@@ -303,8 +308,8 @@ async fn hole_start(sides: &Sides, start: i64, in_hole: i64) -> Result<i64, NoSu
     }
 }
 
-/// True if a cluster compacts the topic.
-async fn is_compacted(sides: &Sides) -> Result<bool, NoSurplus> {
+/// `None` if no cluster compacts the topic.
+async fn compaction(sides: &Sides) -> Result<Option<Guarantees>, NoSurplus> {
     let topics = [Arc::clone(&sides.partition.topic)];
     let mut compacted = BTreeMap::new();
     for cluster in [&sides.source, &sides.destination] {
@@ -316,7 +321,7 @@ async fn is_compacted(sides: &Sides) -> Result<bool, NoSurplus> {
             ))
         })?;
     }
-    Ok(!compacted.is_empty())
+    Ok(compacted.into_values().next())
 }
 
 /// The brokers of the destination that have the partition.
