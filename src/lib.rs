@@ -103,7 +103,7 @@
 //!
 //! | module | duty | may import |
 //! |---|---|---|
-//! | `main` | command line, logging, exit code | everything |
+//! | `main`, `move_states` | command line, logging, exit code; a command that the library does not export | everything |
 //! | [`app`] | builds, starts and stops the parts | everything below but [`cli`] and [`verify`] |
 //! | [`cli`] | the commands, one file or directory for each; `survey` reads both clusters for `check`, `plan` and `init` | [`config`], [`coordinator`] (reads the state topic), [`domain`], [`kafka`], `removal`, [`security`], [`takeover`], [`verify`], [`wire`] |
 //! | [`http`] | metrics, health, status, the status page; changes nothing | [`config`], [`domain`], [`metrics`], [`security`], [`wire`] |

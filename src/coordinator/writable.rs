@@ -107,10 +107,18 @@ impl Unwritable {
     pub(crate) fn remedy(&self, cluster: &Cluster, name: &str) -> String {
         let tools = cluster.tools();
         match self {
-            Self::Internal => "choose another state.topic, and take the states along with truemirror move-states: docs/operations.md#move-the-states".to_owned(),
+            Self::Internal => "choose another state.topic, and take the states along with truemirror move-states: \
+                 docs/operations.md#move-the-states"
+                .to_owned(),
             Self::Denied => tools.remedy(&["Write"], &["--topic", name]),
-            Self::NoLeader(_) | Self::FewReplicas(_) => format!("bring the brokers of this partition back, or lower min.insync.replicas: {}", tools.describe_topic(name)),
-            Self::SmallBatches => format!("{} --alter --entity-type topics --entity-name {name} --add-config max.message.bytes=1048588", tools.command("kafka-configs.sh")),
+            Self::NoLeader(_) | Self::FewReplicas(_) => format!(
+                "bring the brokers of this partition back, or lower min.insync.replicas: {}",
+                tools.describe_topic(name)
+            ),
+            Self::SmallBatches => format!(
+                "{} --alter --entity-type topics --entity-name {name} --add-config max.message.bytes=1048588",
+                tools.command("kafka-configs.sh")
+            ),
         }
     }
 }

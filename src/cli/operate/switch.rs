@@ -305,7 +305,8 @@ fn done(mirror: &str, switch: &SwitchValue) -> String {
         }
     };
     format!(
-        "mirror {mirror}: {} switched in {:.2} s; the destination is writable\n{}Start the clients at the destination now. {RESTART}\n{source}\n",
+        "mirror {mirror}: {} switched in {:.2} s; the destination is writable\n{}Start the clients at the destination now. \
+         {RESTART}\n{source}\n",
         counted(switch.topics.len(), "topic"),
         switch.time().as_secs_f64(),
         warnings(switch)

@@ -249,7 +249,11 @@ impl Setup {
         if self.fill.method == Method::Append && needs_cleaner(alone) {
             facts.extend(self.cleaner_obstacle.clone());
             let percent = topic.behind_horizon;
-            facts.extend((percent > 0).then(|| format!("holes in the last {percent} % of the offsets get control records, because {BEHIND_HORIZON}")));
+            if percent > 0 {
+                facts.push(format!(
+                    "holes in the last {percent} % of the offsets get control records, because {BEHIND_HORIZON}"
+                ));
+            }
         }
         for (method, time) in &faster {
             let (name, time) = (method.name(), rough_time(*time));

@@ -275,7 +275,7 @@ impl<T: TimePoint + Sub<Output = Duration>> Bulk<T> {
             (_, Some(copied)) => run.copy(copied, inputs),
             (_, None) => BulkTask::Wait,
         };
-        if run.work == Work::Copies && run.is_at_horizon(inputs) {
+        if inputs.is_worthwhile && run.work == Work::Copies && run.is_at_horizon(inputs) {
             self.obstacle
                 .get_or_insert_with(|| BEHIND_HORIZON.to_owned());
         }

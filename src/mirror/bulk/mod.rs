@@ -63,7 +63,11 @@ impl Bulks {
         if !partition.has_bulk_work() {
             return;
         }
+        let had_obstacle = partition.bulk().obstacle().is_some();
         let task = partition.advance_bulk(cx, effects);
+        if !had_obstacle && partition.bulk().obstacle().is_some() {
+            warn_of_obstacle(partition, cx);
+        }
         let (tag, name) = partition.target();
         match task {
             BulkTask::Wait | BulkTask::Mirror | BulkTask::FenceAgain => {}
@@ -228,6 +232,14 @@ impl Bulks {
     }
 }
 
+fn warn_of_obstacle(partition: &Partition, cx: &Context) {
+    let (name, reason) = (partition.name(), partition.bulk().obstacle());
+    warn!(
+        mirror = %cx.name, topic = %name.topic, partition = name.partition, reason,
+        "truemirror cannot fill the holes of the partition in bulk; control records fill them, which takes more time and disk space"
+    );
+}
+
 /// Names the remains of a fill that a stop cannot remove. `stage` is the next stage.
 fn warn_of_remains(partition: &Partition, stage: FillStage, cx: &Context) {
     let (mirror, name, bulk) = (&cx.name, partition.name(), partition.bulk());
@@ -255,11 +267,7 @@ fn checked(
     effects: &mut Effects,
 ) {
     if partition.bulk_mut().checked(found, Instant::now()) {
-        let (name, reason) = (partition.name(), partition.bulk().obstacle());
-        warn!(
-            mirror = %cx.name, topic = %name.topic, partition = name.partition, reason,
-            "truemirror cannot fill the holes of the partition in bulk; control records fill them, which takes more time and disk space"
-        );
+        warn_of_obstacle(partition, cx);
     }
     effects.step(partition.key(), Step::Append);
 }
