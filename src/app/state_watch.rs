@@ -51,7 +51,8 @@ impl StateWatch {
 Err(error) => { ready_at = checked_at; debug!(%topic, error, "the state topic is checked later"); }
                 Ok(Some(_)) if !is_repeated => {}
                 Ok(Some(cause)) => self.show(Some(format!("{}; {}", cause.words(topic), cause.remedy(&self.cluster, topic)))),
-                Ok(None) => self.show((ready_at.elapsed() > READY_LIMIT).then(|| format!(
+                Ok(None) if ready_at.elapsed() <= READY_LIMIT => self.show(None),
+                Ok(None) => self.show(Some(format!(
                     "truemirror cannot load or write the state topic {topic}, so a stop or a switch would fail; its log has the cause"
                 ))),
             }

@@ -39,12 +39,8 @@ pub(crate) fn fill(partition: &mut Partition, cx: &Context, effects: &mut Effect
         machine.fill(end_offset, is_first || is_gap)
     });
     if partition.machine().is_filling() {
-        let means = partition.means(cx);
-        if hole.begun.is_none()
-            && partition
-                .stretch()
-                .is_some_and(|stretch| spoils_times(stretch, means))
-        {
+        let spoils = |stretch| spoils_times(stretch, partition.means(cx));
+        if is_gap && hole.begun.is_none() && partition.stretch().is_some_and(spoils) {
             let name = partition.name();
             warn!(
                 mirror = %cx.name, topic = %name.topic, partition = name.partition, offset = hole.first_offset,
