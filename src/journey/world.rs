@@ -304,7 +304,7 @@ impl World {
             state.partition(topic, partition.partition).ok()?;
             let policy = state.config(topic, "cleanup.policy");
             let deletes = policy.contains("delete") && (read.is_some() || state.config(topic, "retention.ms") != "-1");
-let (young, now_ms) = (state.young(topic), state.now_ms());
+            let (young, now_ms) = (state.young(topic), state.now_ms());
             let compacts = policy.contains("compact") && (!deletes || chance(70));
             if compacts && !state.may_compact(topic, partition.partition) {
                 return None;
@@ -313,17 +313,18 @@ let (young, now_ms) = (state.young(topic), state.now_ms());
             let mut before = numbers(log);
             let stable = log.last_stable();
             let end = one_of(&[stable, offset_between(log.start(), stable)]);
-            if compacts { let (end, records) = (end.min(log.end_before(young)), log.committed());
-info!(cluster = name, %partition, end, "the cleaner works");
+            if compacts {
+                let (end, records) = (end.min(log.end_before(young)), log.committed());
+                info!(cluster = name, %partition, end, "the cleaner works");
                 log.compact(end);
-self.applications.borrow().assert_cleanable(&partition, &records, log, now_ms);
+                self.applications.borrow().assert_cleanable(&partition, &records, log, now_ms);
                 for copy in &copies {
                     before.extend(seemingly_cleaned(copy, log, end));
                 }
             } else if deletes {
                 let end = read.map_or(end, |read| read.min(stable));
-info!(cluster = name, %partition, end, by_applications = read.is_some(), "records are deleted");
-log.expire(end);
+                info!(cluster = name, %partition, end, by_applications = read.is_some(), "records are deleted");
+                log.expire(end);
             }
             let dropped = self.dropped.borrow();
             let dropped = dropped

@@ -509,11 +509,14 @@ impl Inner {
     fn absorb(&self, metadata: &Metadata, everything: bool) {
         self.leaders.send_if_modified(|leaders| {
             let mut lower = self.lower_epochs.lock().unwrap_or_else(PoisonError::into_inner);
-for topic in lower.expired(leaders, metadata, Instant::now()) {
-    info!(side = %self.options.side, %topic, "leader epochs have gone back, as after a restore of disks; truemirror follows them");
-    Arc::make_mut(leaders).topics.remove(&topic);
-}
-let changed = leaders.lacks(metadata, everything);
+            for topic in lower.expired(leaders, metadata, Instant::now()) {
+                info!(
+                    side = %self.options.side, %topic,
+                    "leader epochs have gone back, as after a restore of disks; truemirror follows them"
+                );
+                Arc::make_mut(leaders).topics.remove(&topic);
+            }
+            let changed = leaders.lacks(metadata, everything);
             if changed {
                 Arc::make_mut(leaders).absorb(metadata, everything);
             }

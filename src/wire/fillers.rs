@@ -69,7 +69,6 @@ pub(crate) enum Part {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct FillOptions {
     pub(crate) first_offset: i64,
-
     pub(crate) batch_bytes: usize,
 }
 

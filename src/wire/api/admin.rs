@@ -76,9 +76,9 @@ calls! {
     ListConfigResourcesRequest => ListConfigResourcesResponse;
     "DescribeCluster" key 60, versions 0..=2, flexible from 0:
     DescribeClusterRequest => DescribeClusterResponse;
-    // From the first version with permissions. Later versions have an error for a group that was never used.
     "DescribeTopicPartitions" key 75, versions 0..=0, flexible from 0:
     DescribeTopicPartitionsRequest => DescribeTopicPartitionsResponse;
+    // From the first version with permissions. Later versions have an error for a group that was never used.
     "DescribeGroups" key 15, versions 3..=5, flexible from 5:
     DescribeGroupsRequest => DescribeGroupsResponse;
     "ConsumerGroupDescribe" key 69, versions 0..=0, flexible from 0:
